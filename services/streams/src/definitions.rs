@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use kafka_protocol::error::ResponseError;
 use ottla_client::admin::OffsetSpec;
-use ottla_client::task::definitions::{Definition, TABLE_INPUT};
+use ottla_client::task::definitions::{self, Definition, TABLE_INPUT};
 use ottla_client::{Client, ClientError, Error, Offset, TopicPartition};
 use ottla_streams_core::layout::InternalTopic;
 use ottla_streams_core::plan::Plan;
@@ -36,16 +36,19 @@ pub(crate) struct Definitions<'a> {
 impl Definitions<'_> {
     /// Checks all topics, and then records what is new.
     pub(crate) async fn update(&self, internal: &[InternalTopic]) -> Result<(), StreamsError> {
-        let mut changed = Vec::new();
+        let (mut changed, mut new_repartitions) = (Vec::new(), Vec::new());
         for topic in internal {
             let current = self.current(topic);
             match self.recorded.get(&topic.name) {
                 Some(recorded) if *recorded == current => continue,
                 Some(recorded) => self.check(&topic.name, recorded, &current).await?,
-                None if topic.is_changelog => self.warn_of_missing_rows(&topic.name).await?,
-                None => self.connect_to_state(&topic.name).await?,
+                None if topic.is_changelog => self.check_new_table(&topic.name).await?,
+                None => new_repartitions.push(&topic.name),
             }
             changed.push(current.into_record(&self.plan.definitions_topic(), &topic.name));
+        }
+        for topic in new_repartitions {
+            self.connect_to_state(topic).await?;
         }
         for record in changed {
             self.client.send(record).await?;
@@ -94,7 +97,11 @@ impl Definitions<'_> {
                  start over with: {reset}"
             )
         } else if !self.written.contains(topic) {
-            return Ok(());
+            return if change(TABLE_INPUT).is_some() {
+                self.check_new_table(topic).await
+            } else {
+                Ok(())
+            };
         } else if let Some((old, new)) = change(KEY_SCHEMA) {
             format!(
                 "the keys in {topic} have the schema id {old}, so keys with the id {new} would \
@@ -102,23 +109,29 @@ impl Definitions<'_> {
                  {reset}"
             )
         } else if let Some((old, new)) = change(TABLE_INPUT) {
-            tracing::warn!(topic, old, new, "a table reads another topic, but keeps its old rows");
-            return Ok(());
-        } else if change(INPUT_ID).is_some()
-            && change(OWN_ID).is_none()
-            && let Some(store) = self.plan.stores.iter().find(|store| store.topic == topic)
-        {
-            format!(
-                "{} was deleted and created again, but the table {step} has its old rows; start \
-                 over with: {reset} (add --retire {step} to reload only the table, if no aggregate \
-                 or table is computed from it)",
-                new.properties[TABLE_INPUT],
-                step = store.name
-            )
+            self.has_old_rows(topic, &format!("{new} has replaced {old}"), &reset)
+        } else if change(INPUT_ID).is_some() && change(OWN_ID).is_none() {
+            let cause = format!("{} was deleted and created again", new.properties[TABLE_INPUT]);
+            self.has_old_rows(topic, &cause, &reset)
         } else {
             return Ok(());
         };
         Err(StreamsError::Conflict(conflict))
+    }
+
+    /// The name of the step that has this changelog.
+    fn step<'a>(&'a self, changelog: &'a str) -> &'a str {
+        let store = self.plan.stores.iter().find(|store| store.topic == changelog);
+        store.map_or(changelog, |store| &store.name)
+    }
+
+    fn has_old_rows(&self, changelog: &str, cause: &str, reset: &str) -> String {
+        let step = self.step(changelog);
+        format!(
+            "{cause}, but the table {step} has its old rows; start over with: {reset} (add \
+             --retire {step} to reload only the table, if no aggregate or table is computed from \
+             it)"
+        )
     }
 
     async fn committed(&self) -> Result<Offsets, Error> {
@@ -144,19 +157,27 @@ impl Definitions<'_> {
         Ok(is_stopped && ends.iter().all(|(it, end)| end.0 == 0 || committed.get(it) >= Some(end)))
     }
 
-    async fn warn_of_missing_rows(&self, changelog: &str) -> Result<(), Error> {
+    /// Refuses an empty table whose topic the group has read already. The topic is not rewound
+    /// here, because the steps that have read it would process its records twice.
+    async fn check_new_table(&self, changelog: &str) -> Result<(), StreamsError> {
         let Some(input) = self.plan.origins.table_inputs.get(changelog) else { return Ok(()) };
         let committed = self.committed().await?;
         let starts = self.offsets(input, OffsetSpec::Earliest).await?;
-        if starts.iter().any(|(partition, start)| committed.get(partition) > Some(start)) {
-            tracing::warn!(
-                application = self.plan.application,
-                input,
-                "a new table lacks the rows before the group's offsets; to load them, stop the \
-                 application and rewind this topic with ottla consumer-groups --reset-offsets"
-            );
+        if starts.iter().all(|(partition, start)| committed.get(partition) <= Some(start)) {
+            return Ok(());
         }
-        Ok(())
+        // The offsets may be those of an instance that has just started with this table.
+        let recorded = definitions::read(self.client, &self.plan.definitions_topic()).await?;
+        if recorded.get(changelog).and_then(|it| it.properties.get(TABLE_INPUT)) == Some(input) {
+            return Ok(());
+        }
+        let (application, step) = (&self.plan.application, self.step(changelog));
+        Err(StreamsError::Conflict(format!(
+            "the new table {step} would lack the rows of {input} that {application} has read \
+             before; use a global_table, or let all steps read {input} again: stop all instances \
+             and run: ottla consumer-groups --reset-offsets --group {application} --topic {input} \
+             --to-earliest --execute"
+        )))
     }
 
     /// Commits the first offsets of a topic that `repartition_inputs` puts before existing state. A

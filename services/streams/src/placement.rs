@@ -69,8 +69,17 @@ impl Placement {
         Self(checks)
     }
 
-    pub(crate) fn add_global(&mut self, plan: &Plan, store: usize, partitions: i32) {
-        self.0.push(Arc::new(KeyCheck::new(plan, CopartitionGroup::of_global(store), partitions)));
+    pub(crate) fn add_global(
+        &mut self,
+        plan: &Plan,
+        config: &Config,
+        store: usize,
+        partitions: i32,
+    ) {
+        self.0.push(Arc::new(KeyCheck {
+            stops_on_conflict: !config.trusts_partitioning,
+            ..KeyCheck::new(plan, CopartitionGroup::of_global(store), partitions)
+        }));
     }
 
     pub(crate) fn of_global(&self, store: usize) -> Option<Arc<KeyCheck>> {
@@ -168,16 +177,19 @@ impl KeyCheck {
     fn report(&self, plan: &Plan) -> Result<(), StreamsError> {
         const CURE: &str = "call repartition_inputs() on the topology, which input needs unless \
                             it was all written with the same partitioner and partition count";
+        const GLOBAL: &str = "so its global table may load an outdated row; write the rows to a \
+                              new topic with one partitioner, or use table() and \
+                              repartition_inputs()";
+        const TRUST: &str = "(if this placement is intended, call trust_partitioning())";
         let Some(finding) = self.monitor.lock().finding() else { return Ok(()) };
         let application = &plan.application;
         match finding {
+            Finding::Conflict(reason) if self.subtopology.is_none() && self.can_stop() => {
+                Err(StreamsError::Conflict(format!("{reason}, {GLOBAL} {TRUST}")))
+            }
             Finding::Conflict(reason) | Finding::Doubt(reason) if self.subtopology.is_none() => {
                 if !self.has_warned.swap(true, Ordering::Relaxed) {
-                    tracing::warn!(
-                        application,
-                        "{reason}, so its global table may load an outdated row; write the rows to \
-                         a new topic with one partitioner, or use table() and repartition_inputs()"
-                    );
+                    tracing::warn!(application, "{reason}, {GLOBAL}");
                 }
                 Ok(())
             }
@@ -188,8 +200,7 @@ impl KeyCheck {
                 )))
             }
             Finding::Conflict(reason) if self.can_stop() => Err(StreamsError::Conflict(format!(
-                "{reason}, so results would be wrong; {CURE} (if this placement is intended, \
-                     call trust_partitioning())"
+                "{reason}, so results would be wrong; {CURE} {TRUST}"
             ))),
             Finding::Conflict(reason) | Finding::Doubt(reason) => {
                 if !self.has_warned.swap(true, Ordering::Relaxed) {

@@ -65,11 +65,11 @@ impl Setup {
         if let ErrorPolicy::DeadLetter(topic) = &config.on_error {
             let mut new = NewTopic::new(topic, -1);
             new.configs.insert("max.message.bytes".to_owned(), MAX_MESSAGE_BYTES.to_string());
-            client.ensure_topic(new).await?;
+            client.ensure_queue_topic(new).await?;
         }
         let topics = identify_all(client, &all).await?;
         for (index, store) in plan.stores.iter().enumerate().filter(|it| it.1.is_global) {
-            placement.add_global(plan, index, topics[&store.topic].partitions);
+            placement.add_global(plan, config, index, topics[&store.topic].partitions);
         }
         let configs = TopicConfigs::read(client, &all).await?;
         for topic in layout.internal.iter().filter(|topic| topic.is_changelog) {

@@ -32,6 +32,7 @@ pub(crate) struct Config {
     pub(crate) max_clock_skew: Duration,
     pub(crate) replication_factor: i16,
     pub(crate) trusts_partitioning: bool,
+    pub(crate) skips_deleted_input: bool,
 }
 
 /// How one thread's part of the memory budget is divided, in bytes. The rest is left for copies
@@ -96,6 +97,7 @@ impl Topology {
             max_clock_skew: Duration::from_secs(60),
             replication_factor: -1,
             trusts_partitioning: false,
+            skips_deleted_input: false,
         };
         Self { graph: Graph::new(application_id), config }
     }
@@ -150,6 +152,13 @@ impl Topology {
     /// for partial aggregates by partition.
     pub fn trust_partitioning(mut self) -> Self {
         self.config.trusts_partitioning = true;
+        self
+    }
+
+    /// Warns instead of stopping when input was deleted before it was processed. A client with an
+    /// explicit `auto.offset.reset` has the same effect.
+    pub fn skip_deleted_input(mut self) -> Self {
+        self.config.skips_deleted_input = true;
         self
     }
 

@@ -4,7 +4,9 @@ use std::time::Duration;
 
 use actix::{Actor, AsyncContext, Context, WrapFuture};
 use ottla::Engine;
-use ottla::client::{BoxError, Client, ErrorPolicy, Json, QueueSettings, TopicHandle};
+use ottla::client::{
+    BoxError, Client, ConsumerBuilder, ErrorPolicy, Json, QueueSettings, TopicHandle,
+};
 use ottla::schemas::{Definition, Format, Registered};
 use ottla::streams::Topology;
 use serde::{Deserialize, Serialize};
@@ -119,10 +121,15 @@ async fn orders(client: &Client) -> Result<Orders, BoxError> {
     Ok(orders.create(3).await?)
 }
 
+/// A consumer that goes on if a visitor deletes the orders that it has not read.
+fn consume(orders: &Orders, group: &str) -> ConsumerBuilder<Option<String>, Registered<Order>> {
+    orders.consume(group).set("auto.offset.reset", "earliest")
+}
+
 async fn sum_up_revenue(client: &Client) -> Result<(), BoxError> {
     let orders = orders(client).await?;
     let revenue = client.topic::<String, Json<Value>>("revenue").create_compacted(1).await?;
-    let app = Topology::new("revenue").on_error(ErrorPolicy::Skip);
+    let app = Topology::new("revenue").on_error(ErrorPolicy::Skip).skip_deleted_input();
     app.stream(&orders)
         .map(|_, order| (order.product.clone(), order.cents))
         .aggregate("by-product", 0_i64, |sum, cents| sum.saturating_add(*cents))
@@ -135,7 +142,7 @@ async fn sum_up_revenue(client: &Client) -> Result<(), BoxError> {
 async fn bill(client: &Client) -> Result<(), BoxError> {
     let orders = orders(client).await?;
     let payments = client.topic::<Option<String>, Json<Value>>("payments").create(3).await?;
-    let billing = orders.consume("billing").retries(0).dead_letters("orders.dlq");
+    let billing = consume(&orders, "billing").retries(0).dead_letters("orders.dlq");
     let billing = billing.for_each(async move |order, output| {
         if fastrand::u8(..40) == 0 {
             return Err("the card was declined".into());
@@ -148,10 +155,11 @@ async fn bill(client: &Client) -> Result<(), BoxError> {
 
 async fn ship(client: &Client) -> Result<(), BoxError> {
     let orders = orders(client).await?;
-    let shipping = orders.consume("shipping").on_error(ErrorPolicy::Skip).for_each(async |_, _| {
-        sleep(SHIPPING_TIME).await;
-        Ok(())
-    });
+    let shipping =
+        consume(&orders, "shipping").on_error(ErrorPolicy::Skip).for_each(async |_, _| {
+            sleep(SHIPPING_TIME).await;
+            Ok(())
+        });
     Ok(shipping.await?.stopped().await?)
 }
 

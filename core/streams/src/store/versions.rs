@@ -15,8 +15,6 @@ const EXPIRY: Queue = Queue { entries: 0, reader: 0 };
 pub(crate) const HIGHEST: Register = Register(2);
 /// An estimate of the memory that the versions take.
 const BYTES: Register = Register(3);
-/// The time up to which versions were evicted for lack of memory.
-const EVICTED: Register = Register(1);
 
 /// The memory of a version's two entries, besides their keys and values.
 const OVERHEAD_BYTES: usize = 400;
@@ -49,13 +47,6 @@ impl Versions<'_> {
         let Some(version) = replaced.or_else(|| self.current.clone()) else { return Ok(None) };
         let is_later = matches!(wanted, RowVersion::At(_)) && Stamped::valid_from(&version)? > time;
         Ok((!is_later).then_some(version))
-    }
-
-    /// Whether `found` may be newer than the wanted version because that has been evicted.
-    pub(crate) fn was_evicted(&self, wanted: RowVersion, found: Option<&[u8]>) -> Flow<bool> {
-        let (RowVersion::At(time) | RowVersion::AtOrNext(time)) = wanted else { return Ok(false) };
-        let valid_from = found.map_or(Ok(i64::MAX), Stamped::valid_from)?;
-        Ok(time < self.store.register(EVICTED).min(valid_from))
     }
 
     /// Keeps the version that an update at `time` is about to replace.
@@ -125,16 +116,10 @@ pub(crate) fn bytes(store: &Store) -> usize {
     store.register(BYTES).max(0) as usize
 }
 
-/// Deletes some of the versions that no lookup can reach, and returns whether there were any. A
-/// store without a backend also evicts the oldest beyond `max_bytes`.
-pub(crate) fn expire(store: &mut Store, max_bytes: usize) -> Flow<bool> {
-    let oldest = EXPIRY.next(store);
-    if oldest > store.register(Register::TIME) {
-        if store.backend.is_some() || bytes(store) <= max_bytes || oldest == i64::MAX {
-            return Ok(false);
-        }
-        store.set_register(Register::TIME, oldest);
-        store.set_register(EVICTED, oldest);
+/// Deletes some of the versions that no lookup can reach, and returns whether there were any.
+pub(crate) fn expire(store: &mut Store) -> Flow<bool> {
+    if EXPIRY.next(store) > store.register(Register::TIME) {
+        return Ok(false);
     }
     for (key, _) in EXPIRY.take_due(store, store.register(Register::TIME))? {
         delete(store, Queue::parse(&key)?.1)?;

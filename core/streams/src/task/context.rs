@@ -66,12 +66,7 @@ impl Context {
         if let RowVersion::Current = version {
             return Stamped::read(self.stores[store].get(&self.key)?.map(|it| &**it));
         }
-        let mut versions = self.versions(store)?;
-        let found = versions.get(version)?;
-        if versions.was_evicted(version, found.as_deref())? {
-            self.counters.evicted_rows += 1;
-        }
-        Stamped::read(found.as_deref())
+        Stamped::read(self.versions(store)?.get(version)?.as_deref())
     }
 
     /// The versions of the row whose store key is in `self.key`.

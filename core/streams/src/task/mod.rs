@@ -35,7 +35,7 @@ use crate::assignment::TaskId;
 use crate::encoding::Stamped;
 use crate::fault::{FailedRecord, Fault, Flow};
 use crate::plan::{Plan, StoreSpec, Timed};
-use crate::store::{Register, Store, keys};
+use crate::store::{Register, Store, keys, versions};
 use crate::time::{
     Lineage, NO_TIME, Route, Snapshot, TableBarrier, TableHistory, Target, Watermark, Watermarks,
 };
@@ -87,10 +87,9 @@ pub struct Counters {
     pub future_timestamps: u64,
     /// Records that the error policy was applied to.
     pub failed: u64,
-    /// Input offsets that retention deleted before they were read.
+    /// Input offsets that were deleted before they were read, if the application skips those.
     pub expired: u64,
-    /// Records that may have met a later row of a table, because the row of their time did not fit
-    /// in memory. That never happens with a state directory.
+    /// Always 0: an instance stops if the earlier rows that a join needs do not fit in memory.
     pub evicted_rows: u64,
 }
 
@@ -224,6 +223,11 @@ impl Task {
         (self.inputs, self.cx.wall_ms) = (inputs, wall_ms);
     }
 
+    /// Makes the task commit its positions even if it processes nothing.
+    pub fn request_commit(&mut self) {
+        self.must_commit = true;
+    }
+
     /// Takes up to `steps` steps, and returns whether more may be ready. With `drains`, it only
     /// finishes async calls. `waker` is woken when one of them makes progress.
     pub fn run(&mut self, wall_ms: i64, steps: usize, drains: bool, waker: &Waker) -> Flow<bool> {
@@ -254,7 +258,7 @@ impl Task {
         }
         let Context { watermarks, stores, .. } = &mut self.cx;
         for history in &self.histories {
-            if history.expire(stores, self.max_lead_bytes)? {
+            if versions::expire(&mut stores[history.store])? {
                 return Ok(true);
             }
         }

@@ -65,32 +65,23 @@ fn an_event_from_before_all_rows_meets_the_first_if_its_time_is_from_the_payload
     assert_eq!(values::<String>(&mut driver, "out"), ["before"]);
 }
 
-/// Replays 600 updates of one row with an order for every `nth`, and room for about 140 versions.
-/// Returns how many orders have met another row than that of their time, and how many are reported.
-fn replay_with_little_memory(nth: i32) -> (usize, u64) {
-    let (graph, input) = app();
-    let rows = graph.table::<String, String>("rows", "right");
-    input.repartition("r").left_join("j", &rows, |time, row| Some(time) == row).to("out");
-    let mut driver = drive_partitions(&graph, 2, 1, None);
-    driver.cluster.max_lead_bytes = 10_000;
-    driver.pause();
-    for time in 0..600 {
-        driver.send(&RIGHT, "a", time.to_string(), time.into()).unwrap();
-        if time % nth == 0 {
-            driver.send_to(&LEFT, time / nth % 2, "a", time.to_string(), time.into()).unwrap();
-        }
-    }
-    driver.resume().unwrap();
-    let results = values::<bool>(&mut driver, "out");
-    assert_eq!(results.len() as i32, 600 / nth);
-    let reported = driver.cluster.slots.iter().map(|slot| slot.task.counters().evicted_rows);
-    (results.iter().filter(|is_right| !**is_right).count(), reported.sum())
-}
-
+/// Replays 600 updates of one row with an order for every `nth`, and a lead of about 25 versions.
 #[test]
-fn a_backlog_needs_only_the_versions_of_a_lead_and_counts_those_that_do_not_fit() {
-    assert_eq!(replay_with_little_memory(1), (0, 0));
-    let (wrong, reported) = replay_with_little_memory(30);
-    assert!(wrong > 0);
-    assert_eq!(reported, wrong as u64);
+fn a_backlog_meets_the_rows_of_its_time_however_small_the_lead() {
+    for nth in [1, 30] {
+        let (graph, input) = app();
+        let rows = graph.table::<String, String>("rows", "right");
+        input.repartition("r").left_join("j", &rows, |time, row| Some(time) == row).to("out");
+        let mut driver = drive_partitions(&graph, 2, 1, None);
+        driver.cluster.max_lead_bytes = 10_000;
+        driver.pause();
+        for time in 0..600 {
+            driver.send(&RIGHT, "a", time.to_string(), time.into()).unwrap();
+            if time % nth == 0 {
+                driver.send_to(&LEFT, time / nth % 2, "a", time.to_string(), time.into()).unwrap();
+            }
+        }
+        driver.resume().unwrap();
+        assert_eq!(values::<bool>(&mut driver, "out"), vec![true; 600 / nth as usize], "{nth}");
+    }
 }

@@ -14,15 +14,10 @@ use super::barrier::sources_of;
 use super::delivery::{Delivery, Stages};
 use super::snapshot::Report;
 use super::{Route, Snapshot, Target, TimeGraph};
-use crate::fault::Flow;
 use crate::plan::Plan;
 use crate::store::versions::{self, HIGHEST, RowVersion};
 use crate::store::{Register, Store};
 use crate::task::Input;
-
-/// Without a backend, the versions may take this multiple of an input's lead, or else the minimum.
-const MAX_LEADS: usize = 4;
-const MIN_VERSION_BYTES: usize = 64 << 10;
 
 /// Raises the time of one table's store, below which its versions expire.
 #[derive(Clone, Debug)]
@@ -111,12 +106,6 @@ impl TableHistory {
         let mut awaited =
             inputs.iter().filter(|it| it.is_needed || self.stages.contains(it.source));
         versions::bytes(&stores[self.store]) > lead_bytes && awaited.all(Input::is_empty)
-    }
-
-    /// Deletes some versions, and returns whether any were due.
-    pub(crate) fn expire(&self, stores: &mut [Store], lead_bytes: usize) -> Flow<bool> {
-        let max_bytes = lead_bytes.saturating_mul(MAX_LEADS).max(MIN_VERSION_BYTES);
-        versions::expire(&mut stores[self.store], max_bytes)
     }
 
     pub(crate) fn on_snapshot(

@@ -2,6 +2,8 @@
 
 use std::process::Command;
 
+use ottla_streams::StreamsError;
+
 use super::*;
 
 #[actix::test]
@@ -98,19 +100,89 @@ async fn local_state_from_before_a_restored_backup_is_rebuilt() {
     assert_eq!(count(&broker, "first", &[]).await, expected);
 }
 
+/// Runs the command with which an error ends.
+fn follow_advice(broker: &OttlaProcess, error: &StreamsError) {
+    let error = error.to_string();
+    let mut command = Command::new(ottla_integration::binary::ottla());
+    command.args(error.split_once("run: ottla ").expect(&error).1.split(' '));
+    let output = command.args(["--bootstrap-server", &broker.bootstrap()]).output().unwrap();
+    assert!(output.status.success(), "{output:?}");
+}
+
+/// Sends four records with this key, and deletes all of its partition but the last.
+async fn delete_unread(input: &Topic<String, String>, key: &str) {
+    input.send_all([(key, ""); 3]).await.unwrap();
+    let kept = input.send(key, "").await.unwrap();
+    let starts = [(kept.partition, kept.offset)].into();
+    input.client().admin().await.unwrap().delete_records_of(&starts).await.unwrap();
+}
+
 #[actix::test]
-async fn input_that_is_deleted_unread_is_counted() {
-    let (_broker, client, input) = broker().await;
+async fn input_that_is_deleted_unread_stops_the_application() {
+    let (broker, client, input) = broker().await;
+    let app = Topology::new("app");
+    let counts = app.stream(&input).count("counts");
+    delete_unread(&input, "a").await;
+    let running = app.start(&client).await.unwrap();
+    // The other partition has never had a record.
+    let admin = client.admin().await.unwrap();
+    until("both tasks commit", async || admin.group_offsets("app").await.unwrap().len() == 2).await;
+    catch_up(&running).await;
+    running.stop().await.unwrap();
+    delete_unread(&input, "a").await;
+    delete_unread(&input, "d").await;
+    let running = app.start(&client).await.unwrap();
+    assert_stops(&running, "4 to 6 of input-0, 0 to 2 of input-1 were deleted").await;
+    follow_advice(&broker, &running.stopped().await.unwrap_err());
+    let running = app.start(&client).await.unwrap();
+    catch_up(&running).await;
+    let rows = running.table(&counts).range(.., usize::MAX).await.unwrap();
+    assert_eq!(rows, [("a".to_owned(), 2), ("d".to_owned(), 1)]);
+    running.stop().await.unwrap();
+}
+
+#[actix::test]
+async fn deleted_input_is_counted_if_the_program_skips_it() {
+    let (broker, client, input) = broker().await;
     input.send("a", "").await.unwrap();
     counting(Topology::new("app"), &client).await.0.stop().await.unwrap();
-    input.send_all([("a", ""); 3]).await.unwrap();
-    let kept = input.send("a", "").await.unwrap();
-    let starts = [(kept.partition, kept.offset)].into();
-    client.admin().await.unwrap().delete_records_of(&starts).await.unwrap();
-    let (running, counts) = counting(Topology::new("app"), &client).await;
-    let expired = || running.tasks().iter().map(|task| task.records.expired).sum::<u64>();
-    until("the status shows them", async || expired() > 0).await;
-    assert_eq!(expired(), 3);
-    assert_eq!(running.table(&counts).get("a").await.unwrap(), Some(2));
-    running.stop().await.unwrap();
+    let resetting = Client::builder().bootstrap(&broker.bootstrap());
+    let resetting = resetting.set("auto.offset.reset", "earliest").build().unwrap();
+    for (app, client, count) in [
+        (Topology::new("app").skip_deleted_input(), client, 2),
+        (Topology::new("app"), resetting, 3),
+    ] {
+        delete_unread(&input, "a").await;
+        let (running, counts) = counting(app, &client).await;
+        let expired = || running.tasks().iter().map(|task| task.records.expired).sum::<u64>();
+        until("the status shows them", async || expired() > 0).await;
+        assert_eq!(expired(), 3);
+        assert_eq!(running.table(&counts).get("a").await.unwrap(), Some(count));
+        running.stop().await.unwrap();
+    }
+}
+
+#[actix::test]
+async fn a_table_has_all_rows_of_its_topic_and_no_others() {
+    let (broker, client, input) = broker().await;
+    let other = client.topic::<String, String>("other").create(2).await.unwrap();
+    input.send("a", "").await.unwrap();
+    other.send("b", "").await.unwrap();
+    let stateless = Topology::new("app");
+    stateless.stream(&input).to("out");
+    process_all(stateless, &client).await;
+    let keys = async |topic: &Topic<String, String>| {
+        let app = Topology::new("app");
+        let table = app.table("table", topic);
+        let running = app.start(&client).await?;
+        catch_up(&running).await;
+        let rows = running.table(&table).range(.., usize::MAX).await?;
+        running.stop().await.map(|()| Vec::from_iter(rows.into_iter().map(|row| row.0)))
+    };
+    follow_advice(&broker, &keys(&input).await.unwrap_err());
+    assert_eq!(keys(&input).await.unwrap(), ["a"]);
+    let error = keys(&other).await.unwrap_err().to_string();
+    assert!(error.starts_with("other has replaced input, but the table table has"), "{error}");
+    assert!(reset(&broker, &["--retire", "table"]).status.success());
+    assert_eq!(keys(&other).await.unwrap(), ["b"]);
 }

@@ -54,6 +54,21 @@ async fn a_running_join_stops_before_it_commits_a_misplaced_key() {
 }
 
 #[actix::test]
+async fn a_global_table_with_a_key_in_two_partitions_stops_the_application() {
+    let (_broker, client, input) = broker().await;
+    let rows = client.topic::<String, String>("rows").create(2).await.unwrap();
+    send_like_java(&rows).await;
+    send_like_librdkafka(&rows).await;
+    send_like_java(&input).await;
+    let app = Topology::new("app");
+    let table = app.global_table("rows", &rows);
+    app.stream(&input).join_global(&table, |key, _| key.clone(), |_, row| row.clone()).to("out");
+    assert_stops(&app.start(&client).await.unwrap(), "may load an outdated row").await;
+    assert!(records(&client, "out").await.is_empty());
+    process_all(app.trust_partitioning(), &client).await;
+}
+
+#[actix::test]
 async fn counts_survive_added_partitions_once_the_input_is_repartitioned() {
     let (broker, client, input) = broker().await;
     send_like_java(&input).await;

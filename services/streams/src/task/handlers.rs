@@ -77,8 +77,12 @@ impl Handler<RestoreBatches> for TaskActor {
 impl Handler<StartTask> for TaskActor {
     type Result = ();
 
-    fn handle(&mut self, StartTask(inputs): StartTask, _: &mut Context<Self>) {
-        self.machine.task().start(now().wall_ms, inputs);
+    fn handle(&mut self, start: StartTask, _: &mut Context<Self>) {
+        let task = self.machine.task();
+        task.start(now().wall_ms, start.inputs);
+        if start.has_new_input {
+            task.request_commit();
+        }
     }
 }
 

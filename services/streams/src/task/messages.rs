@@ -24,7 +24,12 @@ pub(crate) struct RestoreBatches {
 /// Starts processing at the committed positions.
 #[derive(Message)]
 #[rtype(result = "()")]
-pub(crate) struct StartTask(pub(crate) Vec<Input>);
+pub(crate) struct StartTask {
+    pub(crate) inputs: Vec<Input>,
+    /// Whether an input has no committed position. The task then commits at once, or a later start
+    /// could not tell that records of that input were deleted meanwhile.
+    pub(crate) has_new_input: bool,
+}
 
 /// Adds input, and processes for one time slice.
 #[derive(Message)]

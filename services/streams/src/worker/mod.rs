@@ -28,7 +28,7 @@ use futures_util::future::LocalBoxFuture;
 use kafka_protocol::error::ResponseError;
 use ottla_client::task::{StopSignal, TableReader};
 use ottla_client::{
-    Consumer, ConsumerError, Error, Identity, IsolationLevel, ResetPolicy, TaskState,
+    Consumer, ConsumerError, Error, FetchError, Identity, IsolationLevel, ResetPolicy, TaskState,
 };
 use ottla_runtime::monotonic_ms;
 use ottla_streams_core::fault::Fault;
@@ -170,6 +170,10 @@ impl Worker {
         let topics = Vec::from_iter(self.instance.plan.sources.iter().map(|it| it.topic.as_str()));
         self.consumer.read_in_batches(self.waker.clone());
         self.changelogs.consumer().read_in_batches(self.waker.clone());
+        let Instance { client, config, .. } = &*self.instance;
+        if !config.skips_deleted_input && !client.skips_deleted_records() {
+            self.consumer.stop_at_gaps();
+        }
         self.consumer.subscribe_with(&topics, Listener(self.member.clone()))?;
         loop {
             let is_stopping = stop.is_requested() || self.instance.board.lock().fatal.is_some();
@@ -197,6 +201,14 @@ impl Worker {
                 let reason = "another instance has the same id; if its state directory is a copy \
                               of this one, delete the file named instance in one of them";
                 return Err(StreamsError::State(reason.to_owned()).into());
+            }
+            Err(error @ ConsumerError::Fetch(FetchError::OffsetOutOfRange { .. })) => {
+                self.commit(true).await?;
+                let Instance { client, plan, .. } = &*self.instance;
+                let inputs = plan.sources.iter().flat_map(|it| self.setup.partitions(&it.topic));
+                self.consumer.check_gaps(client, inputs.collect()).await?;
+                // The group is ahead, as when another instance has purged a repartition topic.
+                return Err(Failure::Rollback(error.into()));
             }
             result => result?,
         }

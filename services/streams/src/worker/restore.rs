@@ -149,7 +149,8 @@ impl Slot {
                 let metadata = goal.metadata.get(&input.partition).cloned().unwrap_or_default();
                 Input::new(input.source, input.committed).with_metadata(metadata)
             });
-            ask(&self.actor, StartTask(inputs.collect())).await?;
+            let has_new_input = goal.metadata.len() < self.inputs.len();
+            ask(&self.actor, StartTask { inputs: inputs.collect(), has_new_input }).await?;
         }
         self.stores.iter_mut().for_each(|store| store.current_ms = now().wall_ms);
         self.phase = TaskPhase::Running;

@@ -170,21 +170,11 @@ impl Slot {
         if self.phase == TaskPhase::Restoring {
             tracing::info!(application, %task, restored, remaining, "restoring a stream task");
         }
-        let Counters { late, null_keys, future_timestamps, evicted_rows, .. } =
-            self.progress.counters;
+        let Counters { late, null_keys, future_timestamps, .. } = self.progress.counters;
         let irregular = late + null_keys + future_timestamps;
-        let total = irregular + evicted_rows;
-        if std::mem::replace(&mut self.reported, total) == total {
-            return;
-        }
-        if irregular > 0 {
+        if std::mem::replace(&mut self.reported, irregular) != irregular {
             let message = "records were late, had no key, or had a timestamp in the future";
             tracing::warn!(application, %task, late, null_keys, future_timestamps, "{message}");
-        }
-        if evicted_rows > 0 {
-            let message = "records may have met later rows of a table, because its earlier \
-                           versions did not fit in memory; set state_dir, or raise memory_budget";
-            tracing::warn!(application, %task, evicted_rows, "{message}");
         }
     }
 }
