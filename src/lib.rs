@@ -164,7 +164,7 @@ pub use ottla_broker::protocol::Listener;
 /// # fn main() -> Result<(), ottla::StartError> {
 /// # actix::System::new().block_on(async {
 /// # let engine = Engine::ephemeral().without_listener().start().await?;
-/// let orders = engine.topic("orders").isolation(IsolationLevel::ReadCommitted);
+/// let orders = engine.topic("orders").isolation(IsolationLevel::ReadUncommitted);
 /// # drop(orders);
 /// # engine.stop().await;
 /// # Ok(())

@@ -86,16 +86,15 @@ pub struct Appended {
 }
 
 impl Topic {
-    /// Appends a batch. If all its records have the same key, it goes to that key's partition, the
-    /// one that Kafka's Java producer would pick. Batches with no key or several keys are
-    /// distributed round-robin. That loses the order per key, so it is logged once per topic: use
-    /// [`send_all`](crate::client::TopicHandle::send_all) to route each record by its key.
+    /// Appends a batch to the partition of its key, the one that Kafka's Java producer would pick.
+    /// Batches without a key are distributed round-robin.
     ///
     /// The future borrows nothing, so an actor's handler can return it. Once it has sent the batch,
     /// dropping it does not cancel the append.
     ///
     /// # Errors
-    /// Fails like [`Partition::append`].
+    /// Fails like [`Partition::append`], and if the batch has several keys and the topic several
+    /// partitions. [`send_all`](crate::client::TopicHandle::send_all) routes records by their keys.
     pub fn append(
         &self,
         batch: Batch,
@@ -229,11 +228,11 @@ async fn send(
     batch: Batch,
 ) -> Result<Sent, EngineError> {
     topic.shared().check(Operation::Write, Resource::topic(topic.name()))?;
-    let keys = batch.keys().clone();
+    let target = partition.ok_or_else(|| batch.keys());
     let records = batch.into_records(topic.shared().clock())?;
     let turn = topic.gate().lock().await;
     topic.ensure_exists().await?;
-    let index = topic.pick_partition(partition, &keys)?;
+    let index = target.or_else(|keys| topic.pick_partition(&keys))?;
     let slots = Arc::clone(topic.in_flight());
     let slot = slots.acquire_owned().await.map_err(|_| EngineError::Stopped)?;
     let bytes = records.size();

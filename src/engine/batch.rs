@@ -4,7 +4,10 @@ use bytes::Bytes;
 use kafka_protocol::error::ResponseError;
 use ottla_runtime::{Clock, now};
 use ottla_wire::base::Offset;
-use ottla_wire::record::{BatchBuilder, BuiltBatch, Compression, Header, Records};
+use ottla_wire::record::{
+    BatchBuilder, BatchIter, BuiltBatch, Compression, Header, MAX_DECOMPRESSED_BYTES, RecordIter,
+    Records,
+};
 
 use super::EngineError;
 
@@ -32,17 +35,12 @@ pub struct Batch {
     has_late_record: bool,
 }
 
-/// The key that the records of a batch share, if any.
+/// The keys of a batch. A record without one may go to any partition.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Keys {
-    /// There are no records yet.
-    Unknown,
-    /// All records have this key.
-    One(Vec<u8>),
-    /// No record has a key, or the batch came encoded.
     Absent,
-    /// The keys differ, or only some records have one.
-    Mixed,
+    One(Vec<u8>),
+    Several,
 }
 
 #[derive(Clone, Debug)]
@@ -63,7 +61,7 @@ impl Batch {
     #[must_use]
     pub fn new() -> Self {
         let content = Content::Records(BatchBuilder::new(), Compression::None);
-        Self { content, keys: Keys::Unknown, auto_timestamps: true, has_late_record: false }
+        Self { content, keys: Keys::Absent, auto_timestamps: true, has_late_record: false }
     }
 
     /// Creates a batch of one record without a key.
@@ -185,8 +183,17 @@ impl Batch {
         }
     }
 
-    pub(super) fn keys(&self) -> &Keys {
-        &self.keys
+    /// Reads the records of a batch that came encoded. The append rejects those that are malformed.
+    pub(super) fn keys(&self) -> Keys {
+        let mut keys = self.keys.clone();
+        if let Content::Encoded(bytes) = &self.content {
+            for batch in BatchIter::new(bytes).map_while(Result::ok) {
+                let records = RecordIter::of_batch(bytes, &batch, MAX_DECOMPRESSED_BYTES);
+                let records = records.into_iter().flatten().map_while(Result::ok);
+                records.for_each(|record| keys.add(record.key.as_deref()));
+            }
+        }
+        keys
     }
 
     /// Encodes the batch for an engine that uses `clock`. If that is not the system clock,
@@ -219,11 +226,10 @@ impl Batch {
 impl Keys {
     fn add(&mut self, key: Option<&[u8]>) {
         match (&*self, key) {
-            (Self::Unknown, Some(key)) => *self = Self::One(key.to_vec()),
+            (_, None) => {}
+            (Self::Absent, Some(key)) => *self = Self::One(key.to_vec()),
             (Self::One(known), Some(key)) if known == key => {}
-            (Self::Absent, None) => {}
-            (Self::Unknown, None) => *self = Self::Absent,
-            _ => *self = Self::Mixed,
+            _ => *self = Self::Several,
         }
     }
 }

@@ -1,5 +1,7 @@
 //! Tests of an engine's clients: the in-process transport, and principals on every node.
 
+use std::collections::BTreeMap;
+
 use futures_util::TryStreamExt;
 use kafka_protocol::error::ResponseError;
 use kafka_protocol::messages::ApiVersionsRequest;
@@ -8,6 +10,7 @@ use ottla_config::AuthorizerSettings;
 use ottla_metadata::acl::{Operation, Resource};
 use ottla_wire::base::{BrokerId, Offset};
 use ottla_wire::codec::text;
+use ottla_wire::record::{BatchBuilder, Compression};
 
 use super::acl_tests::grant;
 use super::cluster_tests::{TIMEOUT, collector, receive, until};
@@ -105,15 +108,56 @@ async fn check_rights(key: &str, value: &str) {
 }
 
 #[actix::test]
-async fn only_a_batch_whose_keys_are_ignored_is_logged() {
+async fn no_key_goes_to_another_partition_than_its_own() {
     let builder = Engine::ephemeral().without_listener().config("num.partitions", 3);
     let engine = builder.start().await.unwrap();
-    let mut mixed = Batch::keyed("ann", "1");
-    mixed.push(Some(b"bob"), Some(b"1"));
-    engine.topic("keyless").append(["a", "b"].into_iter().collect()).await.unwrap();
-    engine.topic("placed").partition(1).append(mixed.clone()).await.unwrap();
-    engine.topic("mixed").append(mixed).await.unwrap();
-    assert_eq!(Vec::from_iter(engine.shared.warned_of_keys.lock().clone()), ["mixed".into()]);
+    let topic = engine.topic("t");
+    let forms = |keys: &[Option<&[u8]>]| {
+        let (mut batch, mut builder) = (Batch::new(), BatchBuilder::new());
+        for key in keys {
+            batch.push(*key, Some(b"v"));
+            builder.push(ottla_runtime::now().wall_ms, *key, Some(b"v"), &[]);
+        }
+        [batch.clone().sealed(), batch, Batch::encoded(builder.into_bytes(Compression::Lz4))]
+    };
+    for batch in forms(&[None, Some(b"ann"), None]) {
+        let appended = topic.append(batch).await.unwrap();
+        assert_eq!(appended.partition, topic.partition_for("ann").unwrap().index());
+    }
+    engine.admin().create_topic(NewTopic::new("single").partitions(1)).await.unwrap();
+    for batch in forms(&[Some(b"ann"), Some(b"bob")]) {
+        let error = topic.append(batch.clone()).await.unwrap_err();
+        assert!(error.to_string().contains("several keys") && !error.is_retriable(), "{error}");
+        let transaction = engine.transaction().await.unwrap();
+        assert_eq!(transaction.append(&topic, batch.clone()).await, Err(error));
+        topic.partition(1).append(batch.clone()).await.unwrap();
+        engine.topic("single").append(batch).await.unwrap();
+    }
+    engine.stop().await;
+}
+
+#[actix::test]
+async fn readers_end_at_deleted_records_unless_they_start_at_the_earliest() {
+    let engine = Engine::ephemeral().without_listener().start().await.unwrap();
+    let (topic, group) = (engine.topic("t"), engine.group("g"));
+    let (log, at) = (topic.partition(0), |offset| BTreeMap::from([(0, Offset(offset))]));
+    log.append(["a", "b", "c"].into_iter().collect()).await.unwrap();
+    group.commit("t", &at(1)).await.unwrap();
+    log.delete_records_before(Offset(2)).await.unwrap();
+    let partition = TopicPartition::new("t", 0);
+    let gap = EngineError::RecordsDeleted { partition, from: Offset(1), log_start: Offset(2) };
+    assert_eq!(log.stream(Offset(1)).try_next().await, Err(gap.clone()));
+    let (subscriber, mut deliveries) = collector();
+    let mut resumed = topic.subscribe(subscriber.clone(), StartAt::Offsets(at(1))).await.unwrap();
+    assert_eq!(resumed.ended().await, SubscriptionEnd::Failed(gap.clone()));
+    let member = group.join(&["t"], subscriber.clone()).await.unwrap();
+    assert_eq!(member.ended().await, SubscriptionEnd::Failed(gap));
+
+    group.commit("t", &at(2)).await.unwrap();
+    for group in [group, engine.group("new")] {
+        let _member = group.join(&["t"], subscriber.clone()).await.unwrap();
+        assert_eq!(receive(&mut deliveries, 1).await, ["c"]);
+    }
     engine.stop().await;
 }
 

@@ -6,7 +6,7 @@ use kafka_protocol::error::ResponseError;
 use ottla_broker::controller::ControllerError;
 use ottla_broker::storage::replies::AppendRejected;
 use ottla_log::partition::PartitionError;
-use ottla_wire::base::Offset;
+use ottla_wire::base::{Offset, TopicPartition};
 use ottla_wire::record::RecordError;
 
 /// Why a call to the engine failed; [`EngineError::code`] is what a Kafka client would have seen.
@@ -86,6 +86,20 @@ pub enum EngineError {
         /// The partition's log end offset, which includes records that are not committed yet.
         end: Offset,
     },
+    /// Retention or a deletion has removed the next records of a subscription, member or stream.
+    #[non_exhaustive]
+    #[error(
+        "the offsets of {partition} from {from} on were deleted before they were read; to continue \
+         without them, resume at offset {log_start}, or commit that for the group"
+    )]
+    RecordsDeleted {
+        /// The partition.
+        partition: TopicPartition,
+        /// The first offset that was not read.
+        from: Offset,
+        /// The first offset that the partition still has.
+        log_start: Offset,
+    },
     /// A transaction may or may not be committed. Once a new producer with the same id has started,
     /// the log and the committed offsets show which.
     #[non_exhaustive]
@@ -109,6 +123,7 @@ impl EngineError {
             | Self::Refused { code, .. }
             | Self::CommitUnknown { code } => *code,
             Self::OffsetMismatch { .. } => ResponseError::InvalidRecord,
+            Self::RecordsDeleted { .. } => ResponseError::OffsetOutOfRange,
             Self::ClockNotHeld => ResponseError::InvalidRequest,
             Self::Unreadable(error) => error.response_error(),
             Self::Disk(_) => ResponseError::KafkaStorageError,

@@ -90,7 +90,7 @@ pub struct CommittedOffset {
 
 impl Group {
     pub(super) fn new(shared: Arc<Shared>, id: &str) -> Self {
-        Self { shared, id: id.into(), isolation: IsolationLevel::default() }
+        Self { shared, id: id.into(), isolation: IsolationLevel::ReadCommitted }
     }
 
     /// Sets what members that [`join`](Self::join) through this handle see of transactions, like

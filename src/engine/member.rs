@@ -15,7 +15,8 @@ use super::{Delivery, EngineError, Group, SubscriptionEnd};
 ///
 /// Offsets are committed about once a second, when partitions are revoked, on `leave`, and when the
 /// engine stops. Records are delivered at least once. The membership ends if the actor stops or
-/// panics; the consumers of [`Engine::client`](super::Engine::client) are restarted instead.
+/// panics; the consumers of [`Engine::client`](super::Engine::client) are restarted instead. It
+/// also ends if records were deleted before the group read them.
 ///
 /// ```
 /// # use ottla::{Batch, Delivery, Engine, Membership, Offset};

@@ -13,8 +13,7 @@ use ottla_broker::partition::{PartitionActor, Refusable};
 use ottla_log::partition::PartitionError;
 use ottla_metadata::acl::{Operation, Resource, Subject};
 use ottla_runtime::{Clock, MemoryPermit, Purpose};
-use ottla_wire::base::{HashSet, Principal, TopicName, TopicPartition};
-use parking_lot::Mutex;
+use ottla_wire::base::{Principal, TopicPartition};
 
 use super::EngineError;
 use super::clients::Clients;
@@ -37,8 +36,6 @@ pub(super) struct Shared {
     pub(super) clients: Clients,
     #[cfg(feature = "schemas")]
     pub(super) schemas: Arc<super::registry::Schemas>,
-    /// The topics for which a batch with several keys has been logged.
-    pub(super) warned_of_keys: Mutex<HashSet<TopicName>>,
 }
 
 impl Shared {
@@ -53,7 +50,6 @@ impl Shared {
             #[cfg(feature = "schemas")]
             schemas: super::registry::Schemas::install(&node, clients.for_registry()),
             clients,
-            warned_of_keys: Mutex::default(),
             own_sessions: Sessions::own(&node),
             finisher: Finisher::default(),
             node,

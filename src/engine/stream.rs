@@ -3,7 +3,7 @@
 use futures_util::stream::{self, BoxStream, StreamExt, TryStreamExt};
 use ottla_wire::base::Offset;
 
-use super::subscribe::{long_poll, recover};
+use super::subscribe::{await_earliest, long_poll, recover};
 use super::{EngineError, Partition, Record};
 
 impl Partition {
@@ -11,8 +11,8 @@ impl Partition {
     /// of one read and commits nothing: poll at your own pace, and call
     /// [`Group::commit`](super::Group::commit) when you choose.
     ///
-    /// If retention has deleted the offset, the stream skips to the earliest record. It ends after
-    /// a permanent error: the topic was deleted or the engine stopped.
+    /// Offset 0 stands for the earliest record. The stream ends after a permanent error: its next
+    /// records or the topic were deleted, or the engine stopped.
     ///
     /// ```
     /// # use ottla::{Batch, Engine, Offset};
@@ -36,14 +36,16 @@ impl Partition {
         let read = |(partition, from): (Self, Offset)| async move {
             let (records, next) = match long_poll(&partition, from).await {
                 Ok(read) => (read.records, read.next_offset),
-                Err(error) => (Vec::new(), recover(&partition, error, from).await?),
+                Err(error) => recover(&partition, error).await.map(|()| (Vec::new(), from))?,
             };
             Ok::<_, EngineError>(Some((stream::iter(records).map(Ok), (partition, next))))
         };
         let Self { topic, index } = self.clone();
         let begun = stream::once(async move {
             topic.ensure_exists().await?;
-            Ok::<_, EngineError>(stream::try_unfold((topic.pinned().partition(index), from), read))
+            let partition = topic.pinned().partition(index);
+            let from = if from == Offset::ZERO { await_earliest(&partition).await? } else { from };
+            Ok::<_, EngineError>(stream::try_unfold((partition, from), read))
         });
         begun.try_flatten().try_flatten().boxed()
     }

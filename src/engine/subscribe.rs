@@ -112,8 +112,8 @@ pub enum StartAt {
     Earliest,
     /// Start with the next record appended.
     Latest,
-    /// Start at these offsets, by partition. Partitions not listed, and offsets that retention has
-    /// deleted, start at the earliest record.
+    /// Start at these offsets, by partition. Partitions not listed start at the earliest record. An
+    /// offset that was deleted ends the subscription with [`EngineError::RecordsDeleted`].
     Offsets(BTreeMap<i32, Offset>),
 }
 
@@ -153,7 +153,7 @@ pub enum SubscriptionEnd {
     /// The subscriber actor has stopped or panicked.
     #[error("the subscriber is gone")]
     SubscriberGone,
-    /// The log cannot be read, or the engine has been stopped.
+    /// The log cannot be read, its next records were deleted, or the engine has been stopped.
     #[error("{0}")]
     Failed(EngineError),
 }
@@ -338,7 +338,8 @@ async fn next(
     let read = match long_poll(partition, from).await {
         Ok(read) => read,
         Err(error) => {
-            return recover(partition, error, from).await.map_err(SubscriptionEnd::Failed);
+            recover(partition, error).await.map_err(SubscriptionEnd::Failed)?;
+            return Ok(from);
         }
     };
     deliver(partition, subscriber, read).await
@@ -376,25 +377,34 @@ pub(super) async fn deliver(
     }
 }
 
-/// Handles a failed read: backs off and returns the offset to retry from, or fails on a permanent
-/// error.
-pub(super) async fn recover(
-    partition: &Partition,
-    error: EngineError,
-    from: Offset,
-) -> Result<Offset, EngineError> {
-    if let EngineError::Partition(PartitionError::OffsetOutOfRange { log_start: first, .. }) = error
+/// Handles a failed read: backs off before it is repeated, or fails on a permanent error.
+pub(super) async fn recover(partition: &Partition, error: EngineError) -> Result<(), EngineError> {
+    if let EngineError::Partition(PartitionError::OffsetOutOfRange { requested, log_start }) = error
     {
-        // If the offset is beyond the end of the log, wait for the log to reach it.
-        tokio::time::sleep(if first > from { Duration::ZERO } else { RETRY_BACKOFF }).await;
-        return Ok(from.max(first));
+        if requested < log_start {
+            let partition = partition.topic().at(partition.index());
+            return Err(EngineError::RecordsDeleted { partition, from: requested, log_start });
+        }
+        // The offset is beyond the end of the log, so wait for the log to reach it.
+        tokio::time::sleep(RETRY_BACKOFF).await;
+        return Ok(());
     }
     let exists = partition.topic().partition_count().is_ok_and(|count| partition.index() < count);
     if !exists || partition.topic().is_deleted() || !error.is_retriable() {
         return Err(error);
     }
     tokio::time::sleep(RETRY_BACKOFF).await;
-    Ok(from)
+    Ok(())
+}
+
+/// Looks up the log start offset, and waits for as long as the partition has no leader.
+pub(super) async fn await_earliest(partition: &Partition) -> Result<Offset, EngineError> {
+    loop {
+        match partition.earliest().await {
+            Err(error) => recover(partition, error).await?,
+            found => return found,
+        }
+    }
 }
 
 /// Waits for records at a position in a [pinned](Topic::pinned) topic.

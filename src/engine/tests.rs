@@ -120,12 +120,6 @@ fn a_key_has_its_partition() {
             assert_eq!(appended.partition, expected, "{key}");
             assert_eq!(topic.partition_for(key).map(|it| it.index()), Ok(expected));
         }
-        // A batch with mixed keys is assigned round-robin.
-        let mut mixed = Batch::keyed("a", "first");
-        mixed.push(Some(b"b"), Some(b"second"));
-        let turns = [topic.append(mixed.clone()).await, topic.append(mixed).await];
-        let turns = turns.map(|appended| appended.expect("appended").partition);
-        assert_eq!(turns, [0, 1]);
     });
 }
 

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
+use kafka_protocol::error::ResponseError;
 use ottla_client::IsolationLevel;
 use ottla_client::machine::partition_for_key;
 use ottla_log::partition::PartitionError;
@@ -19,9 +20,6 @@ use super::{Acks, EngineError};
 
 /// The maximum in-flight appends per handle, the same as the in-flight requests per connection.
 const MAX_IN_FLIGHT: usize = 128;
-
-/// The number of topics for which a batch with several keys is logged.
-const MAX_WARNED_TOPICS: usize = 1_000;
 
 /// The default timeout for acks=all: the producers' `request.timeout.ms`.
 const TIMEOUT_MS: u32 = 30_000;
@@ -116,7 +114,7 @@ impl Topic {
             inner,
             acks: Acks::default(),
             timeout_ms: TIMEOUT_MS,
-            isolation: IsolationLevel::default(),
+            isolation: IsolationLevel::ReadCommitted,
         }
     }
 
@@ -143,9 +141,8 @@ impl Topic {
     }
 
     /// Sets what the reads, streams and subscriptions of this handle see of transactions. By
-    /// default they see all records, also those of open and aborted transactions. With
-    /// [`IsolationLevel::ReadCommitted`] they skip aborted records, and stop at the first record of
-    /// a transaction that is still open.
+    /// default they skip aborted records, and stop at the first record of a transaction that is
+    /// still open. With [`IsolationLevel::ReadUncommitted`] they see all records.
     #[must_use]
     pub fn isolation(mut self, isolation: IsolationLevel) -> Self {
         self.isolation = isolation;
@@ -214,33 +211,20 @@ impl Topic {
         TopicPartition { topic: Arc::clone(&self.inner.name), partition }
     }
 
-    /// Picks the partition of a batch: the given one, or its key's, or the next.
-    pub(super) fn pick_partition(
-        &self,
-        partition: Option<i32>,
-        keys: &Keys,
-    ) -> Result<i32, EngineError> {
-        match (partition, keys) {
-            (Some(partition), _) => Ok(partition),
-            (None, Keys::One(key)) => Ok(self.partition_for(key)?.index()),
-            (None, Keys::Unknown | Keys::Absent) => self.next_partition(),
-            (None, Keys::Mixed) => {
-                if self.partition_count()? > 1 {
-                    self.warn_of_ignored_keys();
-                }
-                self.next_partition()
-            }
-        }
-    }
-
-    fn warn_of_ignored_keys(&self) {
-        let mut warned = self.shared().warned_of_keys.lock();
-        if warned.len() < MAX_WARNED_TOPICS && warned.insert(Arc::clone(self.topic_name())) {
-            tracing::warn!(
-                topic = self.name(),
-                "a batch with several keys goes to one partition, whatever its keys: to route \
-                 each record by its key, use send_all on a topic of engine.client()"
-            );
+    /// Picks the partition of a batch: its key's, or the next.
+    pub(super) fn pick_partition(&self, keys: &Keys) -> Result<i32, EngineError> {
+        match keys {
+            Keys::One(key) => Ok(self.partition_for(key)?.index()),
+            Keys::Several if self.partition_count()? > 1 => Err(EngineError::Refused {
+                code: ResponseError::InvalidRequest,
+                message: Some(format!(
+                    "a batch goes to one partition of {}, but this one has several keys: append a \
+                     batch for each key or to a partition, or use send_all on a topic of \
+                     engine.client()",
+                    self.name()
+                )),
+            }),
+            Keys::Absent | Keys::Several => self.next_partition(),
         }
     }
 

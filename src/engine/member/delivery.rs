@@ -27,7 +27,7 @@ use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::JoinSet;
 
 use crate::engine::group::COORDINATOR_TIMEOUT;
-use crate::engine::subscribe::{RETRY_BACKOFF, deliver, long_poll, recover};
+use crate::engine::subscribe::{RETRY_BACKOFF, await_earliest, deliver, long_poll, recover};
 use crate::engine::{Delivery, EngineError, Group, SubscriptionEnd, Topic};
 
 /// The rebalance timeout: how long members may take to finish their work and rejoin.
@@ -230,20 +230,31 @@ impl Member<'_> {
         }
         self.stop_reading.send_replace(false);
         for partition in &partitions {
-            // The first read skips from 0 to the earliest record, so a partition without a leader
-            // delays no other.
             let from = committed[&partition.topic].get(&partition.partition);
-            self.start_reader(partition.clone(), from.map_or(Offset::ZERO, |it| it.offset));
+            self.start_reader(partition.clone(), from.map(|it| it.offset));
         }
         assign.send_replace(partitions);
         Ok(())
     }
 
-    fn start_reader(&mut self, key: TopicPartition, mut from: Offset) {
+    fn start_reader(&mut self, key: TopicPartition, committed: Option<Offset>) {
         let partition = self.topics[&key.topic].partition(key.partition);
         let (subscriber, uncommitted) = (Rc::clone(&self.subscriber), Rc::clone(&self.uncommitted));
         let mut stop = self.stop_reading.subscribe();
         self.readers.spawn_local(async move {
+            // The start is looked up here, so that a partition without a leader delays no other.
+            let mut from = match committed {
+                Some(offset) => offset,
+                None => tokio::select! {
+                    biased;
+                    _ = stop.wait_for(|it| *it) => return Ok(()),
+                    start = await_earliest(&partition) => start.map_err(SubscriptionEnd::Failed)?,
+                },
+            };
+            // Without an offset, the next member could not tell that records were deleted.
+            if committed.is_none() {
+                uncommitted.borrow_mut().insert(key.clone(), OffsetAndMetadata::at(from));
+            }
             loop {
                 let read = tokio::select! {
                     biased;
@@ -253,7 +264,8 @@ impl Member<'_> {
                 let next = match read {
                     Ok(read) => deliver(&partition, &subscriber, read).await?,
                     Err(error) => {
-                        recover(&partition, error, from).await.map_err(SubscriptionEnd::Failed)?
+                        recover(&partition, error).await.map_err(SubscriptionEnd::Failed)?;
+                        from
                     }
                 };
                 if std::mem::replace(&mut from, next) != next {

@@ -103,7 +103,7 @@ impl Writes {
             }
             shared.check(Operation::Write, Resource::topic(topic.name()))?;
             topic.ensure_exists().await?;
-            let index = topic.pick_partition(partition, batch.keys())?;
+            let index = partition.map_or_else(|| topic.pick_partition(&batch.keys()), Ok)?;
             let records = batch.into_records(shared.clock())?;
             shared.check_size(records.size())?;
             let next = Arc::clone(self.state.lock().sequences.entry(topic.at(index)).or_default());

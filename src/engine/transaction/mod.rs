@@ -35,14 +35,14 @@ pub(super) use session::Sessions;
 use super::shared::Shared;
 use super::{Appended, Batch, Engine, EngineError, Group, Partition, Topic};
 
-/// An open transaction. Readers with [`IsolationLevel::ReadCommitted`](crate::IsolationLevel) see
+/// An open transaction. Readers of committed records, as the engine's handles are by default, see
 /// its records once it is committed, and never if it is aborted. Dropping it aborts it.
 ///
 /// After any error in a transaction, or an append whose future was dropped, it can only be aborted;
 /// [`commit`](Self::commit) then does that and fails.
 ///
 /// ```
-/// # use ottla::{Batch, Engine, IsolationLevel, Offset, ReadOptions};
+/// # use ottla::{Batch, Engine, Offset, ReadOptions};
 /// # use std::time::Duration;
 /// # fn main() -> Result<(), Box<dyn std::error::Error>> {
 /// # actix::System::new().block_on(async {
@@ -52,7 +52,7 @@ use super::{Appended, Batch, Engine, EngineError, Group, Partition, Topic};
 /// transfer.append(&debits, Batch::keyed("alice", "100")).await?;
 /// transfer.append(&credits, Batch::keyed("bob", "100")).await?;
 ///
-/// let committed = credits.isolation(IsolationLevel::ReadCommitted).partition(0);
+/// let committed = credits.partition(0);
 /// assert!(committed.read(Offset(0)).await?.records.is_empty());
 /// transfer.commit().await?;
 /// let read = committed.read_with(Offset(0), ReadOptions::wait(Duration::from_secs(60))).await?;
@@ -157,7 +157,7 @@ impl Transaction {
     /// in-sync replicas. Appends to different partitions can run concurrently.
     ///
     /// # Errors
-    /// Fails like [`Partition::append`], or if the transaction has timed out or was fenced.
+    /// Fails like [`Topic::append`], or if the transaction has timed out or was fenced.
     pub async fn append(&self, topic: &Topic, batch: Batch) -> Result<Appended, EngineError> {
         self.writes.append(&self.shared, topic, None, batch).await
     }

@@ -26,13 +26,9 @@ fn with_engine(test: impl AsyncFn(&Engine)) {
     });
 }
 
-fn committed(engine: &Engine, topic: &str) -> Topic {
-    engine.topic(topic).isolation(IsolationLevel::ReadCommitted)
-}
-
 /// The first `count` committed values of a topic.
 async fn values(engine: &Engine, topic: &str, count: usize) -> Vec<String> {
-    let records = committed(engine, topic).partition(0).stream(Offset(0)).take(count);
+    let records = engine.topic(topic).partition(0).stream(Offset(0)).take(count);
     records.map_ok(|record| text_of(&record)).try_collect().await.unwrap()
 }
 
@@ -49,11 +45,12 @@ fn committed_readers_see_neither_open_nor_aborted_nor_dropped_transactions() {
         write(engine, "t", "aborted").await.abort().await.unwrap();
         drop(write(engine, "t", "dropped").await);
         engine.topic("t").append(Batch::value("plain")).await.unwrap();
-        let partition = committed(engine, "t").partition(0);
+        let partition = engine.topic("t").partition(0);
         let read = partition.read(Offset(0)).await.unwrap();
         assert_eq!((read.records.len(), read.next_offset), (0, Offset(0)));
         assert_eq!(partition.latest().await, Ok(Offset(0)));
-        let all = engine.topic("t").partition(0).read(Offset(0)).await.unwrap().records;
+        let all = engine.topic("t").isolation(IsolationLevel::ReadUncommitted).partition(0);
+        let all = all.read(Offset(0)).await.unwrap().records;
         let all: Vec<_> = all.iter().map(text_of).collect();
         assert_eq!(all, ["first", "aborted", "dropped", "plain"]);
 
@@ -71,7 +68,7 @@ fn a_read_passes_any_amount_of_aborted_records_and_ends_behind_the_last_marker()
         }
         write(engine, "t", "kept").await.commit().await.unwrap();
         values(engine, "t", 1).await;
-        let partition = committed(engine, "t").partition(0);
+        let partition = engine.topic("t").partition(0);
         let one_batch = ReadOptions { max_bytes: 1, ..ReadOptions::default() };
         let read = partition.read_with(Offset(0), one_batch).await.unwrap();
         assert_eq!(read.records.iter().map(text_of).collect::<Vec<_>>(), ["kept"]);
@@ -83,18 +80,18 @@ fn a_read_passes_any_amount_of_aborted_records_and_ends_behind_the_last_marker()
 }
 
 #[test]
-fn subscribers_and_members_can_read_committed_and_get_past_the_markers() {
+fn subscribers_and_members_read_committed_and_get_past_the_markers() {
     with_engine(async |engine| {
         write(engine, "t", "aborted").await.abort().await.unwrap();
         write(engine, "t", "kept").await.commit().await.unwrap();
         let (subscriber, mut deliveries) = collector();
-        let topic = committed(engine, "t");
+        let topic = engine.topic("t");
         let subscription = topic.subscribe(subscriber.clone(), StartAt::Earliest).await.unwrap();
         assert_eq!(receive(&mut deliveries, 1).await, ["kept"]);
         while subscription.positions()[&0] < Offset(4) {
             tokio::time::sleep(Duration::from_millis(1)).await;
         }
-        let group = engine.group("g").isolation(IsolationLevel::ReadCommitted);
+        let group = engine.group("g");
         let member = group.join(&["t"], subscriber).await.unwrap();
         assert_eq!(receive(&mut deliveries, 1).await, ["kept"]);
         member.leave().await.unwrap();
