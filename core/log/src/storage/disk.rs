@@ -95,6 +95,13 @@ pub trait Disk: Send + Sync + fmt::Debug + 'static {
         Ok(())
     }
 
+    /// Takes away the access to the data in `dir` from users outside its group. If `dir` is shared
+    /// with other programs or belongs to another user, the logs in it are closed instead.
+    fn close_to_others(&self, dir: &Path) -> io::Result<()> {
+        let _ = dir;
+        Ok(())
+    }
+
     /// The kernel's boot id, or `None` if unknown. It changes with every reboot, after which
     /// unsynced writes may have been lost. Without one, every start assumes a reboot.
     fn boot_id(&self) -> Option<String> {

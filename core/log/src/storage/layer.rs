@@ -187,6 +187,10 @@ impl<T: DiskLayer> Disk for T {
         self.inner().restrict_to_owner(dir)
     }
 
+    fn close_to_others(&self, dir: &Path) -> io::Result<()> {
+        self.inner().close_to_others(dir)
+    }
+
     fn boot_id(&self) -> Option<String> {
         self.inner().boot_id()
     }

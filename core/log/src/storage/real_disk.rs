@@ -15,7 +15,8 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 use rustix::io::Errno;
 
-use super::names::METADATA_LOG_DIR;
+use super::dir::has_segments;
+use super::names::{DirKind, JOURNAL, METADATA_LOG_DIR, classify_dir};
 use super::shortage::retry_on_shortage;
 use super::{
     DirEntry, DirLock, Disk, DiskFile, DiskSpace, FileStat, MappedWords, OpenMode, links, lock_file,
@@ -34,7 +35,14 @@ const MAX_SLICES: usize = 64;
 const WRITE_CHUNK: usize = 256 * 1024;
 
 /// The permissions of a file's group and of other users.
-const OTHERS_ACCESS: u32 = 0o077;
+const NON_OWNER_ACCESS: u32 = 0o077;
+
+/// The permissions of users outside a file's group. The group keeps its own, because Kubernetes
+/// gives a volume to a pod through them (`fsGroup`).
+const OTHERS_ACCESS: u32 = 0o007;
+
+/// The mode bit of a directory that all users share, such as `/tmp`.
+const STICKY: u32 = 0o1000;
 
 /// The table of file systems mounted at boot.
 const FSTAB: &str = "/etc/fstab";
@@ -84,6 +92,23 @@ fn epoch_ms(time: io::Result<SystemTime>) -> Option<i64> {
     i64::try_from(time.ok()?.duration_since(UNIX_EPOCH).ok()?.as_millis()).ok()
 }
 
+/// Clears the permission bits `access` of `path`, and keeps all others, such as setgid.
+fn revoke(path: &Path, access: u32) -> io::Result<()> {
+    match fs::metadata(path)?.mode() {
+        mode if mode & access == 0 => Ok(()),
+        mode => fs::set_permissions(path, fs::Permissions::from_mode(mode & !access)),
+    }
+}
+
+/// Whether an entry of a log directory is a directory that neither a broker nor the file system
+/// has made. With `log.dirs=/var/lib`, closing the whole would lock other programs out.
+fn is_of_another_program(entry: &DirEntry) -> bool {
+    let is_known = |start| entry.name.starts_with(start);
+    entry.is_dir
+        && matches!(classify_dir(&entry.name), DirKind::Other)
+        && ![".", "lost+found", "ottla.", METADATA_LOG_DIR].into_iter().any(is_known)
+}
+
 /// The operating system's file system.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct RealDisk;
@@ -118,9 +143,8 @@ impl Disk for RealDisk {
         let mut options = OpenOptions::new();
         options.read(true);
         // The metadata has the passwords and keys among the dynamic settings, and SCRAM's hashes.
-        if path.parent().is_some_and(|dir| dir.ends_with(METADATA_LOG_DIR)) {
-            options.mode(0o666 & !OTHERS_ACCESS);
-        }
+        let is_secret = path.parent().is_some_and(|dir| dir.ends_with(METADATA_LOG_DIR));
+        options.mode(0o666 & !if is_secret { NON_OWNER_ACCESS } else { OTHERS_ACCESS });
         match mode {
             OpenMode::Read => {}
             OpenMode::Write => {
@@ -163,13 +187,27 @@ impl Disk for RealDisk {
 
     fn restrict_to_owner(&self, dir: &Path) -> io::Result<()> {
         let files = self.list(dir)?.into_iter().map(|entry| dir.join(entry.name));
-        std::iter::once(dir.to_owned()).chain(files).try_for_each(|path| {
-            let mode = fs::metadata(&path)?.mode();
-            if mode & OTHERS_ACCESS == 0 {
-                return Ok(());
-            }
-            fs::set_permissions(&path, fs::Permissions::from_mode(mode & !OTHERS_ACCESS))
-        })
+        let mut paths = std::iter::once(dir.to_owned()).chain(files);
+        paths.try_for_each(|path| revoke(&path, NON_OWNER_ACCESS))
+    }
+
+    fn close_to_others(&self, dir: &Path) -> io::Result<()> {
+        let mode = fs::metadata(dir)?.mode();
+        if mode & OTHERS_ACCESS == 0 {
+            return Ok(());
+        }
+        let entries = self.list(dir)?;
+        let is_shared = mode & STICKY != 0 || entries.iter().any(is_of_another_program);
+        if !is_shared && revoke(dir, OTHERS_ACCESS).is_ok() {
+            return Ok(());
+        }
+        let logs = entries.iter().filter(|entry| match entry.is_dir {
+            true => has_segments(self, &dir.join(&entry.name)).unwrap_or(false),
+            false => entry.name == JOURNAL,
+        });
+        // One failure does not leave the other logs open.
+        let closed: Vec<_> = logs.map(|it| revoke(&dir.join(&it.name), OTHERS_ACCESS)).collect();
+        closed.into_iter().collect()
     }
 
     fn boot_id(&self) -> Option<String> {

@@ -1,4 +1,4 @@
-//! Tests of chunked writes and of stored words.
+//! Tests of chunked writes, stored words, mounts and permissions.
 
 use std::io::IoSlice;
 
@@ -99,4 +99,45 @@ fn written_words_are_stored_where_mapped_ones_are() {
     let written = content(|file| Box::new(WrittenWords { file, position: 8 }));
     assert_eq!(written.get(24..27), Some([2, 1, 0].as_slice()));
     assert_eq!(written, content(|file| Box::new(os::Mapping::new(&file, 8, 32).unwrap())));
+}
+
+fn mode_of(path: &Path) -> u32 {
+    fs::metadata(path).unwrap().mode() & 0o7777
+}
+
+fn make_dir(path: &Path, mode: u32) {
+    fs::create_dir_all(path).unwrap();
+    fs::set_permissions(path, fs::Permissions::from_mode(mode)).unwrap();
+}
+
+#[test]
+fn a_log_directory_is_closed_to_others_and_stays_open_to_its_group() {
+    let root = tempfile::tempdir().unwrap();
+    let [new, old] = ["new", "old"].map(|name| root.path().join(name));
+    for name in ["lost+found", METADATA_LOG_DIR, "orders-0"] {
+        make_dir(&old.join(name), 0o755);
+    }
+    fs::write(old.join("meta.properties"), "").unwrap();
+    make_dir(&old, 0o2775);
+    let before = mode_of(&old);
+    for dir in [&new, &old] {
+        crate::storage::create_dir_durably(&RealDisk, dir).unwrap();
+    }
+    assert_eq!((mode_of(&new) & 0o007, mode_of(&old)), (0, before - 0o005));
+    RealDisk.open(&new.join("file"), OpenMode::Create).unwrap();
+    assert_eq!(mode_of(&new.join("file")) & 0o007, 0);
+}
+
+#[test]
+fn only_the_logs_are_closed_in_a_directory_that_others_use() {
+    for (mode, other) in [(0o1777, "python-3"), (0o755, "postgresql")] {
+        let root = tempfile::tempdir().unwrap();
+        let [log, other] = ["orders-0", other].map(|name| root.path().join(name));
+        make_dir(&log, 0o755);
+        make_dir(&other, 0o755);
+        make_dir(root.path(), mode);
+        fs::write(log.join("00000000000000000000.log"), "").unwrap();
+        RealDisk.close_to_others(root.path()).unwrap();
+        assert_eq!([root.path(), &log, &other].map(mode_of), [mode, 0o750, 0o755]);
+    }
 }

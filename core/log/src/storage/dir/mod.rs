@@ -752,16 +752,24 @@ impl LogDir {
     }
 }
 
-/// Durably creates a log directory, or the directory of the metadata log, if it is missing.
+/// Durably creates a log directory, or the directory of the metadata log, if it is missing, and
+/// [closes it to other users](Disk::close_to_others).
 ///
 /// # Errors
 /// The directory cannot be created or synced.
 pub fn create_dir_durably(disk: &dyn Disk, path: &Path) -> std::io::Result<()> {
     // A directory with `meta.properties` has been in use and is already durable.
-    if disk.exists(&meta::path(path))? {
+    let is_new = !disk.exists(&meta::path(path))?;
+    if is_new {
+        disk.create_dir_all(path)?;
+    }
+    // Some file systems have no permissions, and only a file's owner can change them.
+    if let Err(error) = disk.close_to_others(path) {
+        tracing::warn!(dir = %path.display(), %error, "cannot hide the records from other users");
+    }
+    if !is_new {
         return Ok(());
     }
-    disk.create_dir_all(path)?;
     // Sync every ancestor directory: a power loss that drops any entry on the path would lose all
     // the data below it.
     for parent in path.ancestors().skip(1) {
