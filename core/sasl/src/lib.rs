@@ -31,7 +31,7 @@ pub use oauth::{
 };
 pub use scram::{ITERATIONS, SaltedPassword, ScramCredential};
 pub use secret::Secret;
-pub use session::{Authority, Identity, Session, Step};
+pub use session::{Authority, Identity, ProvedCredential, Session, Step};
 pub use stateless::{Proof, Verified, Verifier};
 
 /// Returns the value that is set for a key, if any.

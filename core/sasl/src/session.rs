@@ -9,6 +9,7 @@
 //!
 //! Every failure is final.
 
+use std::fmt;
 use std::sync::Arc;
 
 use ottla_wire::base::Tick;
@@ -45,6 +46,23 @@ pub struct Identity {
     pub user: String,
     /// Whether the peer has logged in as this node does towards other nodes.
     pub is_node: bool,
+    /// The stored SCRAM credential that the peer has proved, if the login rests on one.
+    pub credential: Option<ProvedCredential>,
+}
+
+/// Identifies the stored credential of a login, which ends when that is changed or deleted.
+#[derive(Clone, PartialEq, Eq)]
+pub struct ProvedCredential {
+    /// The hash function.
+    pub mechanism: ScramMechanism,
+    /// The credential's stored key. It depends on the salt, so each change makes a new one.
+    pub stored_key: Vec<u8>,
+}
+
+impl fmt::Debug for ProvedCredential {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("ProvedCredential").finish_non_exhaustive()
+    }
 }
 
 /// The server's response to a token.
@@ -200,7 +218,15 @@ impl Session {
             State::AwaitsToken(enabled) => self.on_first_token(now, enabled, token?, authority),
             State::AwaitsProof(enabled, challenged) => {
                 let token = challenged.verify(token?)?;
-                Ok(Step { token, ..self.complete(now, enabled, challenged.user, None)? })
+                let Challenged { mechanism, user, credential, .. } = *challenged;
+                let own = self.node_login(enabled.mechanism, &user);
+                let is_stored = own.and_then(|it| it.scram.as_ref()) != Some(&credential);
+                let mut step = self.complete(now, enabled, user, None)?;
+                if let Some(identity) = step.identity.as_mut().filter(|_| is_stored) {
+                    let stored_key = credential.stored_key;
+                    identity.credential = Some(ProvedCredential { mechanism, stored_key });
+                }
+                Ok(Step { token, ..step })
             }
             State::AwaitsAcknowledgement(failure) => Err(failure),
             _ => Err(Failure::new(FailureKind::IllegalState, "a token came without a handshake")),
@@ -297,7 +323,7 @@ impl Session {
         let lifetime_ms = credential_ms.into_iter().chain(enabled.max_session_ms).min();
         self.state = State::Authenticated(lifetime_ms.map(|ms| now.plus_ms(ms).monotonic_ms));
         let is_node = self.node_login(enabled.mechanism, &user).is_some();
-        let identity = Some(Identity { user, is_node });
+        let identity = Some(Identity { user, is_node, credential: None });
         Ok(Step { token: String::new(), identity, lifetime_ms: lifetime_ms.unwrap_or(0) })
     }
 }

@@ -80,7 +80,9 @@ fn every_mechanism_admits_its_user_and_lifts_the_size_limit() {
         let mut session = session("");
         assert_eq!(session.max_request_bytes(), Some(8192));
         let step = log_in(&mut session, 0, &credentials(name, "alice", "pw")).unwrap();
-        assert_eq!(step.identity, Some(Identity { user: "alice".into(), is_node: false }));
+        let Identity { user, is_node, credential } = step.identity.unwrap();
+        assert_eq!((user.as_str(), is_node), ("alice", false));
+        assert_eq!(credential.map(|it| it.mechanism), ScramMechanism::from_name(name));
         assert_eq!(session.is_permanent(), name != "OAUTHBEARER");
         assert_eq!((session.on_request(1, false), session.max_request_bytes()), (Ok(()), None));
     }

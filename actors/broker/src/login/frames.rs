@@ -17,14 +17,14 @@ use kafka_protocol::protocol::{Decodable, Encodable, HeaderVersion, StrBytes};
 use ottla_metadata::MetadataImage;
 use ottla_runtime::{monotonic_ms, new_id, now};
 use ottla_sasl::{
-    Authority, Failure, FailureKind, Identity, KeySet, Proof, ScramCredential, ScramMechanism,
-    Session, Verified, Verifier,
+    Authority, Failure, FailureKind, Identity, KeySet, Proof, ProvedCredential, ScramCredential,
+    ScramMechanism, Session, Verified, Verifier,
 };
 use ottla_wire::base::Principal;
 use ottla_wire::codec::api::Api;
 use ottla_wire::codec::{ApiKey, RequestHeader, decode, decode_header, encode_response};
 
-use super::{ListenerLogin, from_stored, has_other_nodes};
+use super::{ListenerLogin, from_stored, has_other_nodes, users_image};
 
 /// How long a new connection may take to log in.
 pub(crate) const LOGIN_TIMEOUT: Duration = Duration::from_secs(10);
@@ -44,6 +44,23 @@ pub(crate) struct Completed {
     pub(crate) principal: Principal,
     /// The client id in the login's last request; a bare token has none.
     pub(crate) client_id: Option<StrBytes>,
+    pub(crate) credential: Option<StoredLogin>,
+}
+
+/// A login with a SCRAM credential from the metadata.
+#[derive(Debug)]
+pub(crate) struct StoredLogin {
+    user: String,
+    proved: ProvedCredential,
+}
+
+impl StoredLogin {
+    /// Whether the credential has been changed or deleted since.
+    pub(crate) fn is_revoked(&self, image: &MetadataImage) -> bool {
+        let ProvedCredential { mechanism, stored_key } = &self.proved;
+        let current = image.scram_user(&self.user).and_then(|it| it.get(&mechanism.code()));
+        current.is_none_or(|it| it.stored_key != *stored_key)
+    }
 }
 
 /// The login state of one connection.
@@ -59,10 +76,8 @@ struct Sources {
 }
 
 impl Sources {
-    /// The metadata from the disk while the node starts, unless it has none there.
     fn metadata(&self) -> Arc<MetadataImage> {
-        let on_disk = self.previous_image.load_full().filter(|it| it.brokers().next().is_some());
-        on_disk.unwrap_or_else(|| self.image.load_full())
+        users_image(&self.image, &self.previous_image)
     }
 }
 
@@ -240,6 +255,9 @@ impl Completed {
         let user = Principal::user(&identity.user);
         // Peers that have not authenticated have this name too, so it never stands for a node.
         let is_node = identity.is_node && !user.is_anonymous();
-        Self { principal: if is_node { user.into_node() } else { user }, client_id }
+        let principal = if is_node { user.into_node() } else { user };
+        let credential =
+            identity.credential.map(|proved| StoredLogin { user: identity.user, proved });
+        Self { principal, client_id, credential }
     }
 }

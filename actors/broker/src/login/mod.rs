@@ -17,7 +17,7 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};
 
 use arc_swap::{ArcSwap, ArcSwapOption};
-pub(crate) use frames::{Completed, ConnectionLogin, LOGIN_TIMEOUT, Verdict};
+pub(crate) use frames::{Completed, ConnectionLogin, LOGIN_TIMEOUT, StoredLogin, Verdict};
 use ottla_config::SecurityProtocol;
 use ottla_metadata::{MetadataImage, ScramChange, StoredCredential};
 use ottla_runtime::Supervisor;
@@ -107,6 +107,16 @@ impl Logins {
 
 pub(crate) fn uses_sasl(protocol: SecurityProtocol) -> bool {
     matches!(protocol, SecurityProtocol::SaslPlaintext | SecurityProtocol::SaslSsl)
+}
+
+/// The metadata that logins are checked against: that from the disk while the node starts, unless
+/// it has none there.
+pub(crate) fn users_image(
+    current: &ArcSwap<MetadataImage>,
+    previous: &ArcSwapOption<MetadataImage>,
+) -> Arc<MetadataImage> {
+    let on_disk = previous.load_full().filter(|it| it.brokers().next().is_some());
+    on_disk.unwrap_or_else(|| current.load_full())
 }
 
 /// Whether another node has registered, and so may log in to this one.

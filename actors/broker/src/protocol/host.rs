@@ -1,5 +1,5 @@
-//! Manages the connections of one thread: adopts sockets, closes idle ones and drains all at
-//! shutdown.
+//! Manages the connections of one thread: adopts sockets, closes idle and revoked ones, and drains
+//! all at shutdown.
 
 use std::net::SocketAddr;
 use std::rc::Rc;
@@ -13,7 +13,7 @@ use ottla_runtime::{
     Cores, ExitNotice, MemoryBudget, ReplyPort, monotonic_ms, run_interval, run_later, start_here,
     tell,
 };
-use ottla_wire::base::HashMap;
+use ottla_wire::base::{HashMap, HashSet};
 
 use super::affinity::CoreAffinity;
 use super::connection::{CloseReason, Connection, Parts};
@@ -25,13 +25,17 @@ use super::transport::{Incoming, Transport};
 use super::usage::ListedConnection;
 use super::writer::fit_to_peer;
 use super::{ConnectionId, Dispatchers, Hosts, RequestCounts, buffers};
-use crate::login::Logins;
+use crate::login::{Logins, users_image};
 use crate::tls::{BoxedStream, Tls};
 
-/// The maximum interval between sweeps, the periodic checks that close idle and slow connections.
+/// The maximum interval between sweeps, the periodic checks that close idle, slow and revoked
+/// connections.
 const SWEEP_MS: u64 = 5_000;
 /// The time that a seemingly idle connection gets to read pending input before it is closed.
 const IDLE_GRACE: Duration = Duration::from_millis(10);
+/// How long a connection stays open after a sweep has found its credential revoked. It may have
+/// made that change itself, and then needs the response and time for the rest of its command.
+const REVOKED_GRACE: Duration = Duration::from_secs(2);
 
 /// The limits that apply to each connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -192,6 +196,7 @@ impl ConnectionHost {
                     run_later(ctx, IDLE_GRACE, move |host, _| host.close_idle(max_idle_ms));
                 }
                 host.close_slow_connections(ctx);
+                host.close_revoked(ctx);
                 buffers::trim();
                 if host.connections.is_empty()
                     && let Some(sweep) = host.sweep.take()
@@ -217,6 +222,26 @@ impl ConnectionHost {
         for connection in self.idle(max_idle_ms) {
             tell(&connection.addr, Close(CloseReason::Idle));
         }
+    }
+
+    fn revoked(&self) -> impl Iterator<Item = &OpenConnection> {
+        let image = users_image(&self.handles.image, &self.handles.logins.previous_image);
+        self.connections.values().filter(move |it| it.info.is_revoked(&image))
+    }
+
+    /// Closes the connections whose credential was changed or deleted, unless they log in again
+    /// within the grace period.
+    fn close_revoked(&self, ctx: &mut Context<Self>) {
+        let found: HashSet<_> = self.revoked().map(|it| it.info.id).collect();
+        if found.is_empty() {
+            return;
+        }
+        run_later(ctx, REVOKED_GRACE, move |host, _| {
+            for connection in host.revoked().filter(|it| found.contains(&it.info.id)) {
+                let cause = "the user's password was changed or deleted".to_owned();
+                tell(&connection.addr, Close(CloseReason::Login(cause)));
+            }
+        });
     }
 
     /// While connections wait for memory, closes those that hold memory but are too slow, and logs

@@ -7,6 +7,7 @@ use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
 use ottla_coordinator::group::EngineRun;
+use ottla_metadata::MetadataImage;
 use ottla_metadata::acl::GrantCache;
 use ottla_runtime::{MemoryBudget, ReplyPort, monotonic_ms, serial};
 use ottla_wire::base::Principal;
@@ -18,7 +19,7 @@ use super::usage::Usage;
 use crate::access::TokenDigest;
 use crate::changes::ManualCommitLimiter;
 use crate::client_quotas::ClientQuotas;
-use crate::login::uses_sasl;
+use crate::login::{StoredLogin, uses_sasl};
 
 /// A connection id, never reused within a process.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -63,6 +64,8 @@ pub(crate) struct ConnectionInfo {
     pub(super) usage: Usage,
     /// Who the peer has authenticated as.
     principal: OnceLock<Principal>,
+    /// The latest login, if it rests on a SCRAM credential from the metadata.
+    pub(super) stored_login: Mutex<Option<StoredLogin>>,
     /// The client whose identity replaces the peer's own.
     embedded: OnceLock<EmbeddedClient>,
     /// What the ACLs have recently allowed the peer.
@@ -120,6 +123,7 @@ impl ConnectionInfo {
             software: OnceLock::new(),
             usage: Usage::starting_now(),
             principal: OnceLock::new(),
+            stored_login: Mutex::default(),
             embedded: OnceLock::new(),
             grants: Mutex::default(),
             quotas: Mutex::default(),
@@ -182,6 +186,13 @@ impl ConnectionInfo {
     #[must_use]
     pub(crate) fn authenticate(&self, principal: &Principal) -> bool {
         self.principal.get_or_init(|| principal.clone()) == principal
+    }
+
+    /// Whether the credential of the peer's login has been changed or deleted. A registered node
+    /// is exempt: it has proved more than a password, and gets the new one only with a restart.
+    pub(super) fn is_revoked(&self, image: &MetadataImage) -> bool {
+        self.stored_login.lock().as_ref().is_some_and(|login| login.is_revoked(image))
+            && !self.node_token.get().is_some_and(|token| token.is_registered(image))
     }
 
     /// Counts this connection's later requests against `budget`.

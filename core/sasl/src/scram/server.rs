@@ -7,9 +7,9 @@ use crate::{Failure, ScramCredential, ScramMechanism};
 /// A login that has sent its challenge and awaits the client's proof.
 #[derive(Debug)]
 pub(crate) struct Challenged {
-    mechanism: ScramMechanism,
+    pub(crate) mechanism: ScramMechanism,
     pub(crate) user: String,
-    credential: ScramCredential,
+    pub(crate) credential: ScramCredential,
     /// The GS2 header, which the client must repeat as its channel binding.
     header: String,
     client_nonce: String,

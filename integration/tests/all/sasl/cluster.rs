@@ -2,7 +2,7 @@
 
 use ottla_integration::cluster::free_ports;
 use ottla_integration::wait::wait_for;
-use ottla_integration::{OttlaCluster, OttlaOptions, ZooKeeperProcess};
+use ottla_integration::{ChildProcess, OttlaCluster, OttlaOptions, ZooKeeperProcess, binary};
 
 use super::provider::{Provider, module};
 use super::{AUTHORIZER, Home, LIMIT, LOG_LOGINS, PLAIN, RENEWED, SCRAM, SECRET, login};
@@ -92,6 +92,34 @@ fn formatted_nodes_use_scram_and_admit_no_user_as_a_node() {
     }
     wait_for("a re-authentication", LIMIT, || logs().find(RENEWED));
     assert!(!logs().contains(SECRET));
+}
+
+#[test]
+#[ignore = "gate"]
+fn a_new_password_of_the_nodes_user_closes_only_the_connections_of_clients() {
+    let home = Home::new();
+    let nodes = [1, 2].map(|id| {
+        home.format(id, &id.to_string(), "one");
+        scram_node("admin", SECRET).data_dir(home.path(&id.to_string()))
+    });
+    let mut cluster = OttlaCluster::start_each(&nodes);
+    let admin = home.client("admin", &cluster.bootstrap(), &login(MECHANISM, "admin", SECRET));
+    assert_replicates(&home, &admin, 2);
+    let mut command = std::process::Command::new(binary::ottla());
+    command.args(format!("consume t {admin}").split(' ')).current_dir(home.0.path()).env_clear();
+    let reader = ChildProcess::start("reader", &mut command, &home.0.path().join("read")).unwrap();
+    wait_for("a record", LIMIT, || reader.output().lines().find(|it| it.len() == 1).map(drop));
+
+    let change = format!("configs --alter --user admin --add-config {MECHANISM}=[password=other]");
+    home.ottla(&format!("{change} {admin}")).unwrap();
+    wait_for("the end of the client's connection", LIMIT, || {
+        (1..=2).find(|id| cluster.node(*id).log().contains("changed or deleted"))
+    });
+    let admin = home.client("admin", &cluster.bootstrap(), &login(MECHANISM, "admin", "other"));
+    let produce = "producer-perf-test --topic t --num-records 10 --record-size 1 --throughput -1";
+    home.ottla(&format!("{produce} {admin}")).unwrap();
+    let offsets = format!("get-offsets --topic t {admin}");
+    wait_for("the records", LIMIT, || home.ottla(&offsets).ok()?.find("t:0:20"));
 }
 
 #[test]

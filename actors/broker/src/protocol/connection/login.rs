@@ -39,10 +39,11 @@ impl Connection {
         match login.on_frame(frame) {
             Verdict::Serve => return Some(memory),
             Verdict::Respond { key, response, completed } => {
-                if let Some(Completed { principal, client_id }) = completed {
+                if let Some(Completed { principal, client_id, credential }) = completed {
                     let is_renewal = self.info.has_authenticated();
                     let is_same = self.info.authenticate(&principal);
                     assert!(is_same, "a session keeps its user, and nothing else sets one");
+                    *self.info.stored_login.lock() = credential;
                     let peer = self.info.peer;
                     tracing::debug!(%peer, %principal, is_renewal, "authenticated");
                     self.dispatcher.on_login(&self.info, client_id.as_deref());
