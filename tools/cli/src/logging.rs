@@ -261,7 +261,7 @@ struct Escaping<W>(W);
 impl<W: Write> Write for Escaping<W> {
     fn write_str(&mut self, text: &str) -> fmt::Result {
         let mut rest = text;
-        while let Some(at) = rest.find(needs_escaping) {
+        while let Some(at) = rest.find(ottla_tools::kit::is_unprintable) {
             let (plain, from) = rest.split_at(at);
             self.0.write_str(plain)?;
             let mut behind = from.chars();
@@ -271,12 +271,6 @@ impl<W: Write> Write for Escaping<W> {
         }
         self.0.write_str(rest)
     }
-}
-
-/// Whether `c` is a control character, a line separator or a bidirectional control.
-fn needs_escaping(c: char) -> bool {
-    c.is_control()
-        || matches!(c, '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}' | '\u{200e}' | '\u{200f}')
 }
 
 #[cfg(test)]

@@ -2,14 +2,14 @@
 
 use std::io;
 
-use ottla_tools::kit::write_stdout;
+use ottla_tools::kit::{printable_lines, write_stdout};
 use serde_json::Value;
 
 use crate::failure::Failure;
 
-/// Writes to stdout. A broken pipe is not an error.
+/// Writes to stdout, with control characters escaped. A broken pipe is not an error.
 pub fn print(text: &str) -> Result<(), Failure> {
-    match write_stdout(text) {
+    match write_stdout(&printable_lines(text)) {
         Err(source) if source.kind() != io::ErrorKind::BrokenPipe => {
             Err(Failure::Write { what: "standard output".to_owned(), source })
         }

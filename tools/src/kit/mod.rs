@@ -119,7 +119,7 @@ pub use native::Added;
 pub use ottla_client::Properties;
 pub use ottla_inspect::counted;
 pub use ottla_inspect::probe::{NO_QUORUM, is_quorum_lost, is_without_quorum, reach};
-pub use out::{Out, write_stdout};
+pub use out::{Out, is_unprintable, printable, printable_lines, write_stdout};
 pub(crate) use out::{aligned, left, widest};
 pub use parsed_args::ParsedArgs;
 pub(crate) use parsed_args::dashed;

@@ -37,6 +37,9 @@ impl Tool {
         if is_native(program) && is_interactive() {
             exception::hide_class_names();
         }
+        if !is_native(program) && !std::io::IsTerminal::is_terminal(&std::io::stdout()) {
+            out.keep_verbatim();
+        }
         let done = self.parse(program, words).and_then(|mut given| {
             // Check `--output` before running the command, so that an unknown format fails before
             // anything is changed. JSON and YAML get stdout to themselves.
@@ -115,13 +118,12 @@ fn complete(given: &mut ParsedArgs) -> Result<(), Stop> {
             return Err(given.unknown(&word));
         }
     }
-    // Kafka's tools ignore unexpected positional arguments, so existing scripts may pass them and
-    // only get a warning. At a terminal they are treated as a mistake.
-    for word in given.positional.iter().filter(|_| given.spec.max_positionals == 0) {
-        if is_interactive() {
-            return Err(given.unknown(word));
-        }
-        eprintln!("WARN ignoring unexpected argument '{word}'");
+    // Kafka's tools ignore unexpected positional arguments, so scripts may pass them: see
+    // `check_stray_words`. At a terminal they are treated as a mistake.
+    if let Some(word) = given.positional.first().filter(|_| given.spec.max_positionals == 0)
+        && is_interactive()
+    {
+        return Err(given.unknown(word));
     }
     // After a stray argument, do not fall back to a default action that the user may not have
     // meant.

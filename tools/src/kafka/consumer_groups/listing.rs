@@ -63,7 +63,7 @@ pub(crate) async fn list(
         return Ok(());
     }
     for group in &groups {
-        out.line(group.group_id.as_str())?;
+        out.name(&group.group_id)?;
     }
     Ok(())
 }

@@ -3,7 +3,7 @@
 use ottla_client::admin::{GroupDescription, GroupMember};
 use ottla_wire::base::TopicPartition;
 
-use crate::kit::{Out, Stop, left, widest};
+use crate::kit::{Out, Stop, left, printable, widest};
 
 /// The placeholder for a missing value.
 pub(crate) const NOTHING: &str = "-";
@@ -108,7 +108,7 @@ pub(crate) fn offsets(
         for (index, cell) in row.iter().enumerate() {
             match widths.get(index) {
                 Some(width) => line.push_str(&format!("{} ", left(cell, *width))),
-                None => line.push_str(cell),
+                None => line.push_str(&printable(cell)),
             }
         }
         start_line(&line, out)?;

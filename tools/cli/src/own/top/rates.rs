@@ -219,7 +219,8 @@ impl View {
             "GROUP", "STATE", "LAG", "OUT/S", "DONE IN"
         ));
         for row in self.groups.iter().take(rows) {
-            let (name, state, lag) = (&row.name, &row.state, row.lag.to_string());
+            let name = ottla_tools::kit::printable(&row.name);
+            let (state, lag) = (&row.state, row.lag.to_string());
             let (consumed, until) =
                 (format_consumed(row.consumed, row.awaits_commit), row.until_done_text());
             text.push_str(&format!(
