@@ -18,7 +18,8 @@ use crate::Engine;
 pub(super) struct EngineNode {
     gateway: Gateway,
     cluster_id: Arc<str>,
-    listeners: Vec<String>,
+    /// The URL and the name of each listener.
+    listeners: Vec<(String, String)>,
     transport: InProcess,
     config: ClientConfig,
 }
@@ -30,7 +31,7 @@ impl EngineNode {
         let cluster_id = Arc::clone(&engine.broker_node().cluster_id);
         let listeners = engine.listeners().iter().map(|it| {
             let address = host_and_port(&it.advertised_host, it.advertised_port);
-            format!("{}://{address}", it.protocol.name())
+            (format!("{}://{address}", it.protocol.name()), it.name.clone())
         });
         Self { gateway, cluster_id, listeners: listeners.collect(), transport, config }
     }
@@ -47,7 +48,14 @@ impl Node for EngineNode {
     }
 
     fn listeners(&self) -> Vec<String> {
-        self.listeners.clone()
+        self.listeners.iter().map(|(url, _)| url.clone()).collect()
+    }
+
+    fn authority(&self, listener: &str) -> Option<String> {
+        // The caller may know a listener by another address, such as that of another node.
+        let with_tls = self.listeners.iter().filter(|(url, _)| url.starts_with("SASL_SSL:"));
+        let (_, name) = with_tls.min_by_key(|(url, _)| url != listener)?;
+        self.gateway.authority(name)
     }
 
     fn requires_login(&self) -> bool {

@@ -10,8 +10,8 @@ use crate::certificate::Certificate;
 use crate::error::ConfigError;
 use crate::identity::{Identities, Identity};
 use crate::settings::{CHAINS, HOST_CHECK, Inputs, PRIVATE_KEYS, TRUST_STORES, TlsSettings};
-use crate::store::{Passwords, Store, StoreError};
-use crate::trust::{Role, Trust};
+use crate::store::{Passwords, Store, StoreError, pem};
+use crate::trust::{Role, Trust, is_issued_with};
 
 const KEY_PASSWORD: &str = "ssl.key.password";
 const KEYSTORE_PASSWORD: &str = "ssl.keystore.password";
@@ -144,6 +144,17 @@ impl Credentials {
     #[must_use]
     pub fn certificate(&self) -> Option<&Certificate> {
         self.identity(Role::Server).map(|identity| &identity.leaf)
+    }
+
+    /// The certificate in PEM that clients must trust to accept this server; `None` if neither
+    /// store has it, as with a public authority.
+    #[must_use]
+    pub fn authority(&self) -> Option<String> {
+        let last = self.identity(Role::Server)?.chain().last()?;
+        let trusted = self.trust.iter().flat_map(|trust| &trust.certificates);
+        let issuers = trusted.chain([last]).filter(|it| it.raw_subject == last.raw_issuer);
+        let issuers = issuers.filter(|it| is_issued_with(last, &it.public_key));
+        issuers.max_by_key(|it| it.not_after).map(|it| pem::write("CERTIFICATE", &it.der))
     }
 
     /// When the first certificate of this side's chain expires, in seconds since the Unix epoch.

@@ -42,6 +42,11 @@ pub trait Node: Send + Sync + 'static {
     fn listeners(&self) -> Vec<String> {
         Vec::new()
     }
+    /// The certificate in PEM that the clients of one of the [`Self::listeners`] must trust, if
+    /// this node has it.
+    fn authority(&self, _listener: &str) -> Option<String> {
+        None
+    }
     /// Whether anonymous requests are rejected.
     fn requires_login(&self) -> bool;
     /// Those of `oidc`, `password`, `token` and `certificate` that can be used.

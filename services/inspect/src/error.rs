@@ -24,9 +24,22 @@ pub enum Error {
     /// The cluster cannot answer in its present state.
     #[error("{0}")]
     Unavailable(String),
+    /// An action was not begun, because it would do harm. The caller can override that by name.
+    #[error("{why} [{name}]")]
+    Obstacle {
+        /// The name that overrides it.
+        name: &'static str,
+        /// What would happen, and what to do instead.
+        why: String,
+    },
 }
 
 impl Error {
+    /// Fails with the obstacle `name`, unless that is among `ignored`.
+    pub(crate) fn obstacle(name: &'static str, why: String, ignored: &[&str]) -> Result<(), Self> {
+        if ignored.contains(&name) { Ok(()) } else { Err(Self::Obstacle { name, why }) }
+    }
+
     /// An error with this message that keeps a broker's error code, which decides the HTTP status.
     pub(crate) fn reworded(cause: &ClientError, message: String) -> Self {
         match *cause {

@@ -7,7 +7,7 @@ use std::process::ExitCode;
 use ottla_client::ClientError;
 use ottla_client::admin::Refusal;
 
-use super::{exception, write_stdout};
+use super::{exception, printable_lines, write_stdout};
 
 /// The exit code after stdout was closed by its reader, as a shell reports SIGPIPE.
 const PIPE: u8 = 141;
@@ -53,7 +53,7 @@ impl Stop {
         match self {
             Self::Message(message, code) => {
                 // Ignore a write error: whatever reads stderr may have exited.
-                _ = writeln!(io::stderr(), "{message}");
+                _ = writeln!(io::stderr(), "{}", printable_lines(message));
                 ExitCode::from(*code)
             }
             Self::Exit(code) => ExitCode::from(*code),
@@ -82,8 +82,15 @@ impl From<ottla_client::PropertyError> for Stop {
 
 impl From<ottla_inspect::Error> for Stop {
     fn from(error: ottla_inspect::Error) -> Self {
-        let ottla_inspect::Error::AclRefused(refusal) = &error else { return Self::error(error) };
-        Self::error(format!("Error while executing ACL command: {}", exception::refused(refusal)))
+        Self::error(match &error {
+            ottla_inspect::Error::AclRefused(refusal) => {
+                format!("Error while executing ACL command: {}", exception::refused(refusal))
+            }
+            ottla_inspect::Error::Obstacle { name, why } => {
+                format!("{why}\nTo go on despite this, add --ignore {name}.")
+            }
+            _ => error.to_string(),
+        })
     }
 }
 

@@ -131,6 +131,12 @@ impl Gateway {
             })
     }
 
+    /// The certificate in PEM that the clients of a listener must trust, if its stores have it.
+    #[must_use]
+    pub fn authority(&self, listener: &str) -> Option<String> {
+        self.0.upgrade()?.tls.listener(listener)?.authority()
+    }
+
     /// Those of `oidc`, `password`, `token` and `certificate` that can be used.
     #[must_use]
     pub fn login_methods(&self) -> Vec<&'static str> {

@@ -142,6 +142,11 @@ impl ListenerTls {
         Some(move || listener.current.load().connector.as_ref().unwrap_or(&first).clone())
     }
 
+    /// The certificate in PEM that clients must trust, if the stores have it.
+    pub(crate) fn authority(&self) -> Option<String> {
+        self.current.load().credentials.authority()
+    }
+
     /// Whether every peer must present a certificate.
     pub(crate) fn requires_certificate(&self) -> bool {
         self.current.load().credentials.requires_client_certificate()

@@ -44,7 +44,6 @@ fn decode(body: &str) -> Result<Vec<u8>, StoreError> {
 }
 
 /// Encodes one block.
-#[cfg(feature = "authority")]
 pub(crate) fn write(label: &str, bytes: &[u8]) -> String {
     const LINE_BYTES: usize = 48;
     let lines: String = bytes.chunks(LINE_BYTES).map(|line| STANDARD.encode(line) + "\n").collect();

@@ -93,6 +93,10 @@ fn a_redrive_passes_a_deleted_record_only_on_request() {
     assert_eq!([&done["redriven"], &done["missing"]], [2, 1]);
     assert_eq!(consume(&fixture, "workers", "--max-messages 2"), "b\nc\n");
     await_queue(&fixture, "workers", 0, 0);
+    let delete = "groups delete workers.redrive";
+    assert!(fixture.refused(delete).contains("would repeat up to 3 records"));
+    fixture.out(&format!("{delete} --ignore redrive-position"), "");
+    await_queue(&fixture, "workers", 0, 3);
 }
 
 #[test]

@@ -87,6 +87,17 @@ fn resets_stay_within_the_log_and_bad_requests_change_nothing() {
 }
 
 #[test]
+fn the_position_of_a_redrive_is_deleted_only_on_request() {
+    let (_broker, admin) = seeded();
+    for group in ["ours.redrive", "absent.redrive"] {
+        let offsets = json!({"offsets": [{"topic": "open", "partition": 0, "offset": 4}]});
+        assert_eq!(admin.put(&format!("/api/groups/{group}/offsets"), &offsets).status, 204);
+    }
+    let paths = ["absent.redrive", "ours.redrive", "ours.redrive?ignore=redrive-position"];
+    assert_eq!(paths.map(|it| admin.delete(&format!("/api/groups/{it}")).status), [204, 409, 204]);
+}
+
+#[test]
 fn a_user_is_created_once_and_deleted_with_its_grants() {
     let (broker, admin) = seeded();
     let create = |password: &str| {
@@ -95,6 +106,10 @@ fn a_user_is_created_once_and_deleted_with_its_grants() {
     assert_eq!(["", "first", "second"].map(create), [400, 204, 409]);
     let acls = ["bob", "carol", "dave"].map(|user| acl(user, "Topic", "open"));
     assert_eq!(admin.post("/api/acls", &json!({"acls": acls})).status, 204);
+    for name in ["open*", "open "] {
+        let slip = json!({"acls": [acl("bob", "Topic", name)]});
+        assert_eq!(admin.post("/api/acls", &slip).status, 409);
+    }
     let bob = broker.http().login("bob", "first");
     bob.get("/api/topics/open").ok();
     admin.delete("/api/users/bob").ok();

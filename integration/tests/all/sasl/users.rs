@@ -4,9 +4,9 @@ use std::os::unix::fs::PermissionsExt;
 use std::process::Command;
 
 use ottla_integration::tools::{Java, kcat};
-use ottla_integration::{OttlaProcess, binary};
+use ottla_integration::{ChildProcess, OttlaProcess, binary, wait_for};
 
-use super::{AUTHORIZER, Home, SECRET, login, options};
+use super::{AUTHORIZER, Home, LIMIT, SECRET, login, options};
 
 const MECHANISMS: [&str; 3] = ["PLAIN", "SCRAM-SHA-256", "SCRAM-SHA-512"];
 
@@ -125,13 +125,15 @@ fn an_added_user_can_do_what_was_granted_and_no_more() {
 
     let app = |line: &str| home.ottla(&format!("{line} --command-config app.properties"));
     let produce = "producer-perf-test --num-records 1 --record-size 1 --throughput -1 --topic";
-    let consume = "console-consumer --from-beginning --max-messages 1 --topic";
+    let consume = "console-consumer --group app --from-beginning --max-messages 1 --topic";
     for topic in ["orders-1", "orders-2"] {
         app(&format!("{produce} {topic}")).unwrap();
     }
     app(&format!("{produce} payments")).unwrap_err();
     app(&format!("{consume} orders-1")).unwrap();
     app(&format!("{consume} orders-2")).unwrap_err();
+    let reset = "groups reset-offsets theirs --topic orders-1 --to-latest --execute";
+    assert!(app(reset).unwrap_err().contains("denied"));
     app("users add other").unwrap_err();
     let mut kcat = kcat();
     assert!(home.execute(kcat.args(["-F", "app.conf", "-L"])).unwrap().contains("orders-1"));
@@ -216,4 +218,118 @@ fn adding_or_deleting_a_user_leaves_the_access_of_others_unchanged() {
     run(&format!("acls --remove --force {acl}"));
     assert!(run("users delete app").contains("keeping Read Topic t-closed"));
     assert_eq!(reads("alice"), [true, true, false]);
+}
+
+#[test]
+fn a_new_password_closes_the_connections_of_the_old_one_and_no_others() {
+    let home = Home::new();
+    let broker = formatted(&home);
+    let admin = home.client("admin", &broker.bootstrap(), &login("SCRAM-SHA-512", "admin", SECRET));
+    let run = |line: &str| home.ottla(&format!("{line} {admin}")).unwrap();
+    let produce =
+        || run("producer-perf-test --topic t --num-records 1 --record-size 1 --throughput -1");
+    produce();
+    let readers = ["changed", "deleted", "kept"].map(|user| {
+        run(&format!("users add {user}"));
+        // Each waits in one fetch for longer than the test does.
+        let line = format!(
+            "consume t --command-config {user}.properties --command-property \
+             fetch.max.wait.ms=200000 --command-property request.timeout.ms=300000"
+        );
+        let mut command = Command::new(binary::ottla());
+        command.args(line.split_whitespace()).current_dir(home.0.path()).env_clear();
+        let reader = ChildProcess::start(user, &mut command, &home.0.path().join(user)).unwrap();
+        wait_for("a record", LIMIT, || reader.output().lines().find(|it| it.len() == 1).map(drop));
+        reader
+    });
+    run("users password changed");
+    run("users delete deleted");
+    let is_closed = |user: &str| {
+        let is_its = |line: &str| line.contains("changed or deleted") && line.contains(user);
+        broker.log().lines().any(is_its)
+    };
+    for user in ["User:changed", "User:deleted"] {
+        wait_for("the end of the connection", LIMIT, || is_closed(user).then_some(()));
+    }
+    produce();
+    let records = |at: usize| readers[at].output().lines().filter(|it| it.len() == 1).count();
+    wait_for("the second record", LIMIT, || (records(2) == 2).then_some(()));
+    assert_eq!((records(0), records(1), is_closed("User:kept")), (1, 1, false));
+    // An administrator's own change is answered.
+    run("users password admin");
+    home.ottla("users list --command-config admin.properties").unwrap();
+}
+
+#[test]
+fn the_last_administrator_stays_and_an_acl_must_match_something() {
+    let home = Home::new();
+    let broker = options("SCRAM-SHA-512")
+        .set("ottla.scram.bootstrap.users", format!("root={SECRET}"))
+        .set("authorizer.class.name", AUTHORIZER)
+        .set("super.users", "User:root;User:nobody")
+        .with_http()
+        .start();
+    let root = home.client("root", &broker.bootstrap(), &login("SCRAM-SHA-512", "root", SECRET));
+    let run = |line: &str| home.ottla(&format!("{line} {root}"));
+    assert!(run("users add app --consume t").unwrap().contains("Read Topic t, Read Group app\n"));
+    assert!(run("users add other --consume a*b").unwrap_err().contains("match nothing"));
+    let deny = "--add --deny-principal User:app --topic eu-pay*";
+    assert!(run(&format!("acls {deny}")).unwrap_err().contains("--ignore matches-nothing"));
+    assert!(!run("acls --list").unwrap().contains("eu-pay"));
+    run(&format!("acls {deny} --ignore matches-nothing")).unwrap();
+
+    for line in ["users delete root", "configs --alter --user root --delete-config SCRAM-SHA-512"] {
+        assert!(run(line).unwrap_err().contains("last SCRAM user"), "{line}");
+    }
+    assert_eq!(broker.http().login("root", SECRET).delete("/api/users/root").status, 409);
+    run("acls --add --allow-principal User:app --operation Alter --cluster").unwrap();
+    run("users delete root").unwrap();
+    let own = |more: &str| {
+        home.ottla(&format!("users delete app --command-config app.properties {more}"))
+    };
+    own("").unwrap_err();
+    own("--ignore last-administrator").unwrap();
+}
+
+#[test]
+fn the_last_acl_that_allows_administration_stays() {
+    let home = Home::new();
+    let broker = options("PLAIN")
+        .set("authorizer.class.name", AUTHORIZER)
+        .set("allow.everyone.if.no.acl.found", true)
+        .start();
+    let admin = home.client("admin", &broker.bootstrap(), &login("PLAIN", "admin", SECRET));
+    let acls = |line: &str| home.ottla(&format!("acls {line} --cluster {admin}"));
+    acls("--add --allow-principal User:admin").unwrap();
+    acls("--add --allow-principal User:alice --operation Describe").unwrap();
+    let refusal = acls("--remove --force --allow-principal User:admin").unwrap_err();
+    assert!(refusal.contains("last-administrator"), "{refusal}");
+    // Without any ACL, the cluster is open again.
+    acls("--remove --force").unwrap();
+}
+
+#[test]
+fn the_client_files_from_the_http_api_have_the_brokers_authority() {
+    let home = Home::new();
+    home.write_certificates();
+    let broker = options("PLAIN,SCRAM-SHA-512")
+        .set("listener.security.protocol.map", "PLAINTEXT:SASL_SSL")
+        .set("ssl.keystore.type", "PEM")
+        .set("ssl.keystore.location", home.path("node.pem"))
+        .set("ssl.truststore.type", "PEM")
+        .set("ssl.truststore.location", home.path("ca.crt"))
+        .with_http()
+        .start();
+    let admin = broker.http().login("admin", SECRET);
+    let setup = serde_json::json!({"listener": format!("SASL_SSL://{}", broker.bootstrap())});
+    let connects = |user: &serde_json::Value, file: &str| {
+        for (name, text) in user["files"].as_object().unwrap() {
+            home.write(name, text.as_str().unwrap());
+        }
+        home.ottla(&format!("topics --list --command-config {file}")).is_ok()
+    };
+    let added = admin.post("/api/users/app", &setup).ok();
+    assert!(connects(&added, "app.properties") && connects(&added, "app.conf"));
+    let renewed = admin.put("/api/users/app", &setup).ok();
+    assert!(connects(&renewed, "app.properties") && !connects(&added, "app.properties"));
 }

@@ -2,9 +2,10 @@
 
 use std::collections::BTreeMap;
 
-use actix_web::web::{Json, Path};
+use actix_web::web::{Json, Path, Query};
 use ottla_client::admin::{NewTopic, ResourceKind};
 use ottla_inspect::new_queue::{CreatedQueue, NewQueue, prepare_dead_letters};
+use ottla_inspect::redrive::check_position_deletion;
 use ottla_inspect::transactions::Scope;
 use ottla_inspect::views::{
     Group, GroupSummary, Int64, NewOffsets, ResetRequest, Setting, Transactions,
@@ -13,7 +14,7 @@ use serde::Deserialize;
 use utoipa::ToSchema;
 
 use super::topics::SettingChanges;
-use super::{Done, Reply, done, viewer};
+use super::{Done, Ignore, Reply, done, viewer};
 use crate::{Access, ApiError, Body, Caller, Operation, Resource, Route};
 
 pub(super) fn routes() -> Vec<Route> {
@@ -24,7 +25,8 @@ pub(super) fn routes() -> Vec<Route> {
             .returns_list::<GroupSummary>(),
         Route::get("/api/groups/{group}", Access::Group(Describe), "Describes a group", describe)
             .returns::<Group>(),
-        Route::delete("/api/groups/{group}", Access::Group(Delete), "Deletes a group", delete),
+        Route::delete("/api/groups/{group}", Access::Group(Delete), "Deletes a group", delete)
+            .query::<Ignore>(),
         Route::get(configs, Access::Group(DescribeConfigs), "Lists a group's settings", settings)
             .returns_list::<Setting>(),
         Route::patch(
@@ -135,8 +137,10 @@ async fn describe(caller: Caller, group: Path<String>) -> Reply<Group> {
     Ok(Json(viewer(caller).await?.group(&group).await?))
 }
 
-async fn delete(caller: Caller, group: Path<String>) -> Done {
-    done(caller.admin().await?.delete_group(&group).await)
+async fn delete(caller: Caller, group: Path<String>, query: Query<Ignore>) -> Done {
+    let admin = caller.admin().await?;
+    check_position_deletion(&admin, &group, &query.names()).await?;
+    done(admin.delete_group(&group).await)
 }
 
 async fn plan(

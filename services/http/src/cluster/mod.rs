@@ -17,6 +17,8 @@ use actix_web::web::Json;
 pub use history::Recorder;
 use ottla_inspect::Error;
 use ottla_inspect::views::Viewer;
+use serde::Deserialize;
+use utoipa::IntoParams;
 
 use crate::{ApiError, ApiResult, Caller, Route};
 
@@ -35,6 +37,19 @@ pub(crate) fn routes() -> Vec<Route> {
         topics::routes(),
     ];
     all.into_iter().flatten().collect()
+}
+
+/// The query of a change that can meet obstacles.
+#[derive(Deserialize, IntoParams)]
+struct Ignore {
+    /// The obstacles to override, separated by commas. An error has the name in brackets.
+    ignore: Option<String>,
+}
+
+impl Ignore {
+    fn names(&self) -> Vec<&str> {
+        self.ignore.iter().flat_map(|names| names.split(',')).collect()
+    }
 }
 
 async fn viewer(caller: Caller) -> ApiResult<Viewer> {
@@ -58,6 +73,7 @@ impl From<Error> for ApiError {
             Error::NotFound(text) => Self::not_found(text),
             Error::Invalid(text) => Self::bad_request(text),
             Error::Unavailable(text) => Self::unavailable(text),
+            Error::Obstacle { .. } => Self::conflict(error),
         }
     }
 }

@@ -4,10 +4,11 @@ use actix_web::web::{Json, Path, Query};
 use ottla_inspect::acls;
 use ottla_inspect::views::{AclEntry, AclList, AddedUser, DeletedUser, User, UserSetup};
 use ottla_metadata::acl::Acl;
+use ottla_wire::base::Principal;
 use serde::{Deserialize, Serialize};
 use utoipa::{IntoParams, ToSchema};
 
-use super::{Done, Reply, done, viewer};
+use super::{Done, Ignore, Reply, done, viewer};
 use crate::{Access, Body, Caller, Operation, Resource, Route};
 
 const EXAMPLE: &str = r#"{"acls":[{"principal":"User:billing","host":"*","permission":"Allow",
@@ -35,9 +36,19 @@ pub(super) fn routes() -> Vec<Route> {
             "Creates a user with rights, a random password and client files",
             add_user,
         )
+        .query::<Ignore>()
         .body::<UserSetup>()
         .returns::<AddedUser>()
         .example(r#"{"rights":{"produce":["orders"]},"listener":"SASL_SSL://localhost:9092"}"#),
+        Route::put(
+            "/api/users/{user}",
+            Cluster(Alter),
+            "Gives a user a new random password and client files",
+            renew_user,
+        )
+        .body::<UserSetup>()
+        .returns::<AddedUser>()
+        .example(r#"{"listener":"SASL_SSL://localhost:9092"}"#),
         Route::patch("/api/users/{user}", Cluster(Alter), "Changes a password", change_password)
             .body::<NewPassword>(),
         Route::delete(
@@ -46,10 +57,15 @@ pub(super) fn routes() -> Vec<Route> {
             "Deletes a user and its grants",
             delete_user,
         )
+        .query::<Ignore>()
         .returns::<DeletedUser>(),
         Route::get("/api/acls", Cluster(Describe), "Lists ACLs", list).returns::<AclList>(),
-        Route::post("/api/acls", Cluster(Alter), "Adds ACLs", add).body::<Acls>().example(EXAMPLE),
+        Route::post("/api/acls", Cluster(Alter), "Adds ACLs", add)
+            .query::<Ignore>()
+            .body::<Acls>()
+            .example(EXAMPLE),
         Route::post("/api/acls/delete", Cluster(Alter), "Removes exactly these ACLs", remove)
+            .query::<Ignore>()
             .body::<Acls>()
             .example(EXAMPLE),
     ]
@@ -121,16 +137,34 @@ async fn create_user(caller: Caller, Body(new): Body<NewUser>) -> Done {
 async fn add_user(
     caller: Caller,
     user: Path<String>,
+    query: Query<Ignore>,
     Body(setup): Body<UserSetup>,
 ) -> Reply<AddedUser> {
-    Ok(Json(viewer(caller).await?.add_user(&user, &setup).await?))
+    let authority = caller.state.node.authority(&setup.listener);
+    Ok(Json(viewer(caller).await?.add_user(&user, &setup, authority, &query.names()).await?))
+}
+
+async fn renew_user(
+    caller: Caller,
+    user: Path<String>,
+    Body(setup): Body<UserSetup>,
+) -> Reply<AddedUser> {
+    let authority = caller.state.node.authority(&setup.listener);
+    Ok(Json(viewer(caller).await?.renew_user(&user, &setup, authority).await?))
 }
 
 async fn change_password(caller: Caller, user: Path<String>, Body(new): Body<NewPassword>) -> Done {
     done(viewer(caller).await?.change_password(&user, &new.password).await)
 }
 
-async fn delete_user(caller: Caller, user: Path<String>) -> Reply<DeletedUser> {
+async fn delete_user(
+    caller: Caller,
+    user: Path<String>,
+    query: Query<Ignore>,
+) -> Reply<DeletedUser> {
+    if caller.principal().as_str() == Principal::user(&user).as_str() {
+        acls::check_own_deletion(&caller.admin().await?, &user, &query.names()).await?;
+    }
     Ok(Json(viewer(caller).await?.delete_user(&user).await?))
 }
 
@@ -138,12 +172,14 @@ async fn list(caller: Caller) -> Reply<AclList> {
     Ok(Json(viewer(caller).await?.acls().await?))
 }
 
-async fn add(caller: Caller, Body(body): Body<Acls>) -> Done {
+async fn add(caller: Caller, query: Query<Ignore>, Body(body): Body<Acls>) -> Done {
     let new = body.parse()?;
+    acls::check_matchable(&new, &query.names())?;
     done(acls::create(&caller.admin().await?, &Vec::from_iter(&new)).await)
 }
 
-async fn remove(caller: Caller, Body(body): Body<Acls>) -> Done {
-    let filters = acls::filters(&body.parse()?);
-    done(acls::delete(&caller.admin().await?, &filters).await.map(drop))
+async fn remove(caller: Caller, query: Query<Ignore>, Body(body): Body<Acls>) -> Done {
+    let (admin, filters) = (caller.admin().await?, acls::filters(&body.parse()?));
+    acls::check_removal(&admin, &filters, &query.names()).await?;
+    done(acls::delete(&admin, &filters).await.map(drop))
 }

@@ -9,6 +9,7 @@
 mod compacted;
 mod error;
 mod letter;
+mod position;
 mod writer;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -20,6 +21,7 @@ use letter::{Origin, Originals, restored};
 use ottla_client::admin::{OffsetSpec, Refusal, TopicDescription};
 use ottla_client::{Admin, ClientError, ConsumerRecord, IsolationLevel, NewRecord, ProducerConfig};
 use ottla_wire::base::{Offset, TopicName, TopicPartition};
+pub use position::check_position_deletion;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 use writer::Writer;
@@ -311,7 +313,7 @@ impl<'a> Redrive<'a> {
             false => self.originals.get(self.admin, &origin).await?.ok_or_else(gone),
         };
         let record = match record {
-            Ok(record) if self.would_overwrite(&origin, &record, tally).await? => {
+            Ok(record) if self.would_overwrite(&origin, &record).await? => {
                 Err(Obstacle::Superseded(source.clone(), origin.offset))
             }
             other => other,
@@ -334,7 +336,6 @@ impl<'a> Redrive<'a> {
         &mut self,
         origin: &Origin,
         record: &ConsumerRecord,
-        tally: &mut Redriven,
     ) -> Result<bool, RedriveError> {
         let topic = &origin.partition.topic;
         let Some(key) = &record.key else { return Ok(false) };
@@ -345,23 +346,22 @@ impl<'a> Redrive<'a> {
         if !self.compacted.contains_key(topic) {
             self.compacted.insert(topic.clone(), is_compacted(self.admin, topic).await?);
         }
-        if self.compacted[topic] == Some(true) {
-            let id = self.sources[topic].as_ref().map(|it| it.id);
-            let is_same = origin.topic_id.is_none() || origin.topic_id == id;
-            match self.latest.is_superseded(self.admin, origin, key, is_same).await {
-                Err(Error::Refused(Refusal { error: E::TopicAuthorizationFailed, .. })) => {
-                    self.compacted.insert(topic.clone(), None);
-                }
-                result => return Ok(result?),
-            }
+        let compacted = self.compacted[topic];
+        if compacted == Some(false) {
+            return Ok(false);
         }
-        if self.compacted[topic].is_none() {
-            tally.warnings.insert(format!(
-                "if {topic} is compacted, newer values may be overwritten: the check needs \
-                 Read and DescribeConfigs on it"
-            ));
+        let id = self.sources[topic].as_ref().map(|it| it.id);
+        let is_same = origin.topic_id.is_none() || origin.topic_id == id;
+        match self.latest.is_superseded(self.admin, origin, key, is_same).await {
+            Ok(true) if compacted.is_none() => {}
+            Err(Error::Refused(Refusal { error: E::TopicAuthorizationFailed, .. })) => {}
+            result => return Ok(result?),
         }
-        Ok(false)
+        let message = Some(format!(
+            "if {topic} is compacted, this redrive may replace newer values: the check needs Read \
+             and DescribeConfigs on it, and the option overwrite skips the check"
+        ));
+        Err(Error::from(Refusal { error: E::TopicAuthorizationFailed, message }).into())
     }
 
     /// Whether a letter's source exists.

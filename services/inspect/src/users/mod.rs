@@ -1,4 +1,4 @@
-//! What a new user gets, from `ottla users add` and from the console: rights and client files.
+//! What `ottla users` and the console share: the rights of a new user, and its client files.
 
 mod files;
 mod rights;

@@ -14,7 +14,7 @@ use crate::Error;
 use crate::acls::{self, covers, describe_if_enabled};
 
 /// What a user may do. A final `*` makes a name a prefix.
-#[derive(Debug, Default, Deserialize, ToSchema)]
+#[derive(Debug, Default, PartialEq, Eq, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct UserRights {
     /// The topics that it may create and write.
@@ -23,7 +23,7 @@ pub struct UserRights {
     /// The topics that it may read.
     #[serde(default)]
     pub consume: Vec<String>,
-    /// The groups in which it may read those.
+    /// The groups in which it may read those; by default, the one with the user's name.
     #[serde(default)]
     pub groups: Vec<String>,
     /// The ids of its transactions.
@@ -33,8 +33,16 @@ pub struct UserRights {
 
 impl UserRights {
     /// The ACLs that give these rights to `user`. Read and Write include Describe.
-    pub fn acls(&self, user: &str) -> Vec<Acl> {
-        let groups = if self.consume.is_empty() { Vec::new() } else { self.groups.clone() };
+    pub fn acls(&self, user: &str, ignored: &[&str]) -> Result<Vec<Acl>, Error> {
+        let groups = match (self.consume.is_empty(), self.groups.is_empty()) {
+            (true, false) => {
+                return Err(Error::Invalid("a group needs a topic to consume".to_owned()));
+            }
+            // Read on a group also allows moving its offsets, so a wider default would reach the
+            // groups of others.
+            (false, true) => vec![user.to_owned()],
+            _ => self.groups.clone(),
+        };
         let mut acls = Vec::new();
         for (names, kind, operation) in [
             (&self.produce, ResourceKind::Topic, Operation::Write),
@@ -56,7 +64,8 @@ impl UserRights {
                 }
             }));
         }
-        acls
+        acls::check_matchable(&acls, ignored)?;
+        Ok(acls)
     }
 }
 

@@ -30,14 +30,15 @@ pub struct UserSetup {
     #[serde(default)]
     rights: UserRights,
     /// Where its clients connect, as `SASL_SSL://host:port`.
-    listener: String,
+    pub listener: String,
     /// By default, `SCRAM-SHA-512`.
     mechanism: Option<String>,
-    /// The path of the CA's PEM file on the clients' machines; by default, the system's CAs apply.
+    /// The path of the CA's PEM file on the clients' machines. By default, the files contain the
+    /// listener's CA if the broker has it, and otherwise the system's CAs apply.
     ca_path: Option<String>,
 }
 
-/// A new user. Its password is not shown again.
+/// A user with a new password, which is not shown again.
 #[derive(Serialize, ToSchema)]
 pub struct AddedUser {
     password: String,
@@ -49,30 +50,45 @@ pub struct AddedUser {
 }
 
 impl UserSetup {
-    fn files(&self, user: &str, password: &str) -> Result<BTreeMap<String, String>, Error> {
-        let invalid = |why: &str| Error::Invalid(why.to_owned());
+    fn mechanism(&self) -> Result<ScramMechanism, Error> {
+        let named = self.mechanism.as_deref();
+        let found = named.map_or(Some(ScramMechanism::Sha512), ScramMechanism::from_name);
+        found.ok_or_else(|| Error::Invalid("unknown mechanism".to_owned()))
+    }
+
+    /// `authority` is the listener's CA in PEM.
+    fn files(
+        &self,
+        user: &str,
+        password: &str,
+        authority: Option<String>,
+    ) -> Result<BTreeMap<String, String>, Error> {
         let (protocol, bootstrap) = self.listener.split_once("://").unwrap_or_default();
         if !matches!(protocol, "SASL_SSL" | "SASL_PLAINTEXT") || !bootstrap.contains(':') {
-            return Err(invalid("a user logs in with SASL: expected SASL_SSL://host:port"));
+            let why = "a user logs in with SASL: expected SASL_SSL://host:port";
+            return Err(Error::Invalid(why.to_owned()));
         }
-        let mechanism = self.mechanism.as_deref();
-        let mechanism = mechanism.map_or(Some(ScramMechanism::Sha512), ScramMechanism::from_name);
+        let authority = authority.filter(|_| protocol == "SASL_SSL" && self.ca_path.is_none());
+        // librdkafka's file cannot hold a certificate, so it names a third file.
+        let ca_file = authority.map(|pem| (format!("{user}.ca.crt"), pem));
         let mut java_trust = Vec::new();
-        if let Some(path) = &self.ca_path {
+        java_trust.extend(self.ca_path.clone().map(|path| ("ssl.truststore.location", path)));
+        java_trust.extend(ca_file.clone().map(|(_, pem)| ("ssl.truststore.certificates", pem)));
+        if !java_trust.is_empty() {
             java_trust.push(("ssl.truststore.type", "PEM".to_owned()));
-            java_trust.push(("ssl.truststore.location", path.clone()));
         }
         let files = ClientFiles {
             bootstrap,
             protocol,
-            mechanism: mechanism.ok_or_else(|| invalid("unknown mechanism"))?,
+            mechanism: self.mechanism()?,
             user,
             password,
             java_trust: &java_trust,
-            ca_path: self.ca_path.as_deref().map(Path::new),
+            ca_path: self.ca_path.as_ref().or(ca_file.as_ref().map(|it| &it.0)).map(Path::new),
         };
         let names = files.paths(Path::new("")).map(|path| path.display().to_string());
-        Ok(names.into_iter().zip(files.texts()).collect())
+        let texts = files.texts();
+        Ok(names.into_iter().zip(texts).chain(ca_file).collect())
     }
 }
 
@@ -191,12 +207,20 @@ impl Viewer {
     }
 
     /// Creates a user with rights, a random password and client files, as `ottla users add` does.
-    pub async fn add_user(&self, name: &str, setup: &UserSetup) -> Result<AddedUser, Error> {
+    /// `authority` is the listener's CA in PEM.
+    pub async fn add_user(
+        &self,
+        name: &str,
+        setup: &UserSetup,
+        authority: Option<String>,
+        ignored: &[&str],
+    ) -> Result<AddedUser, Error> {
         users::check_name(name)?;
         let password = users::new_password();
-        let files = setup.files(name, &password)?;
+        let files = setup.files(name, &password, authority)?;
+        let wanted = setup.rights.acls(name, ignored)?;
         self.require_absent(name).await?;
-        let granted = users::grant(&self.admin, name, setup.rights.acls(name)).await?;
+        let granted = users::grant(&self.admin, name, wanted).await?;
         if let Err(error) = self.create_user(name, &password).await {
             granted.undo(&self.admin).await?;
             return Err(error);
@@ -208,6 +232,29 @@ impl Viewer {
             warnings: granted.warnings,
             files,
         })
+    }
+
+    /// Gives a user a new random password and client files, as `ottla users password` does.
+    pub async fn renew_user(
+        &self,
+        name: &str,
+        setup: &UserSetup,
+        authority: Option<String>,
+    ) -> Result<AddedUser, Error> {
+        users::check_name(name)?;
+        if setup.rights != UserRights::default() {
+            return Err(Error::Invalid("new client files change no rights: add ACLs".to_owned()));
+        }
+        let (password, wanted) = (users::new_password(), setup.mechanism()?.code());
+        let files = setup.files(name, &password, authority)?;
+        let mut credentials = self.credentials(name).await?;
+        if credentials.iter().all(|(mechanism, _)| *mechanism != wanted) {
+            credentials.push((wanted, *ITERATIONS.start()));
+        }
+        let kept = users::grant(&self.admin, name, Vec::new()).await?;
+        self.set_credentials(name, &password, &credentials).await?;
+        let (rights, super_user, warnings) = (kept.rights, kept.is_super_user, kept.warnings);
+        Ok(AddedUser { password, rights, super_user, warnings, files })
     }
 
     async fn require_absent(&self, name: &str) -> Result<(), Error> {

@@ -126,8 +126,11 @@ async fn add(
         }
         wanted.extend(entries.iter().map(|entry| entry.on(target, pattern)));
     }
-    if let Some(Acl { host, .. }) = wanted.iter().find(|acl| !acl.has_usable_host()) {
-        eprintln!("WARN {host} is not an IP address, so its ACLs will match no client");
+    if given.is_native() {
+        acls::check_matchable(&wanted, &given.values("ignore"))?;
+    } else if let Some(why) = wanted.iter().find_map(acls::why_unmatchable) {
+        // Kafka's tool adds such an ACL, and scripts may rely on that.
+        eprintln!("WARN this ACL matches nothing: {why}");
     }
     if wanted.iter().any(|acl| acl.principal.starts_with("Group:")) {
         eprintln!(
@@ -158,6 +161,9 @@ async fn remove(
     out: &mut Out,
 ) -> Result<(), Stop> {
     let filters: Vec<_> = selections.iter().flat_map(Selection::filters).collect();
+    if given.is_native() {
+        acls::check_removal(admin, &filters, &given.values("ignore")).await?;
+    }
     if !given.has("force") && !given.has("yes") {
         let found = acls::describe(admin, &filters).await?;
         if !found.is_empty() {

@@ -66,6 +66,8 @@ pub(super) fn spec() -> Spec {
         .value("host", Kind::Text, "address", "With --explain: the client's IP address.")
         .ottla_only()
         .flag("force", "Remove without asking.")
+        .value("ignore", Kind::Text, "obstacle", "Add or remove despite it.")
+        .ottla_only()
         .output()
 }
 

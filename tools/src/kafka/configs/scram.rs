@@ -1,11 +1,13 @@
 //! Sets and deletes the SCRAM credentials of a user.
 
 use ottla_client::Admin;
+use ottla_inspect::acls::check_own_deletion;
 use ottla_sasl::{ITERATIONS, ScramMechanism};
 
 use super::ConfigsCommand;
 use super::change::Added;
 use crate::kit::Stop;
+use crate::secure::users::is_caller;
 
 /// A value of `--add-config` for a SCRAM mechanism.
 struct NewPassword<'a> {
@@ -52,6 +54,12 @@ pub(super) async fn alter(
             (new, _) => changes.push((mechanism.code(), new)),
         }
     }
+    if call.given.is_native()
+        && changes.iter().any(|(_, new)| new.is_none())
+        && is_caller(call.given, call.name())?
+    {
+        check_login_stays(call, admin, &changes).await?;
+    }
     for (mechanism, new) in changes {
         let done = match new {
             Some(new) => {
@@ -62,6 +70,25 @@ pub(super) async fn alter(
         done.map_err(|error| call.failed(&error))?.map_err(|it| call.error(&it.to_string()))?;
     }
     Ok(())
+}
+
+/// Keeps the last administrator from deleting the credential that it logs in with.
+async fn check_login_stays(
+    call: &ConfigsCommand<'_>,
+    admin: &Admin,
+    changes: &[(i8, Option<NewPassword<'_>>)],
+) -> Result<(), Stop> {
+    let own = call.given.properties()?;
+    let named = own.get("sasl.mechanism").or_else(|| own.get("sasl.mechanisms"));
+    let used = named.and_then(|it| ScramMechanism::from_name(it.trim())).map(ScramMechanism::code);
+    if !changes.iter().any(|(mechanism, new)| Some(*mechanism) == used && new.is_none()) {
+        return Ok(());
+    }
+    // This command has no `--ignore`, so the error must not offer it.
+    check_own_deletion(admin, call.name(), &[]).await.map_err(|error| match error {
+        ottla_inspect::Error::Obstacle { why, .. } => Stop::error(why),
+        other => other.into(),
+    })
 }
 
 #[cfg(test)]

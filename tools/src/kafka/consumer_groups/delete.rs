@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use kafka_protocol::error::ResponseError;
 use ottla_client::{Admin, ClientError};
 use ottla_inspect::groups::{GroupType, describe_as};
+use ottla_inspect::redrive::check_position_deletion;
 use ottla_wire::base::TopicPartition;
 use ottla_wire::codec::reason;
 use serde_json::json;
@@ -12,7 +13,7 @@ use serde_json::json;
 use super::topics::{self, Scope};
 use super::{ActionError, error, leaving, print, selected_groups};
 use crate::kit::java::{hash_order, string_hash};
-use crate::kit::{Out, ParsedArgs, exception};
+use crate::kit::{Out, ParsedArgs, Stop, exception};
 
 /// Deletes groups and reports those that could not be deleted.
 pub(crate) async fn groups(
@@ -20,9 +21,19 @@ pub(crate) async fn groups(
     admin: &Admin,
     out: &mut Out,
 ) -> Result<(), ActionError> {
-    groups_of(GroupType::Consumer, selected_groups(given, admin).await?, given, admin, out)
-        .await
-        .map(drop)
+    let requested = selected_groups(given, admin).await?;
+    for group in &requested {
+        check_deletion(group, given, admin).await?;
+    }
+    groups_of(GroupType::Consumer, requested, given, admin, out).await.map(drop)
+}
+
+/// Under Kafka's names, the tools delete whatever Kafka's would.
+async fn check_deletion(group: &str, given: &ParsedArgs, admin: &Admin) -> Result<(), Stop> {
+    if given.is_native() {
+        check_position_deletion(admin, group, &given.values("ignore")).await?;
+    }
+    Ok(())
 }
 
 /// Like [`groups`], for the tool of one group type. Returns the deleted groups.
@@ -84,6 +95,7 @@ pub(crate) async fn offsets(
     out: &mut Out,
 ) -> Result<(), ActionError> {
     let group = given.value("group")?.unwrap_or_default();
+    check_deletion(group, given, admin).await?;
     let mut names = Vec::new();
     for text in given.values("topic") {
         match topics::scope(text)? {

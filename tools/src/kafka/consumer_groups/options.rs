@@ -111,6 +111,8 @@ pub(crate) fn spec() -> Spec {
         )
         .optional()
         .flag("verbose", "With --describe: show more columns.")
+        .value("ignore", Kind::Text, "obstacle", "Delete despite it.")
+        .ottla_only()
         .value(
             "validate-regex",
             Kind::Text,

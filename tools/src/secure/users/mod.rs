@@ -12,7 +12,7 @@ use kafka_protocol::error::ResponseError;
 use ottla_client::Admin;
 use ottla_inspect::acls::{self, authorizer};
 use ottla_inspect::users::{is_super_user, words};
-use ottla_sasl::ScramMechanism;
+use ottla_sasl::{Credentials, ScramMechanism};
 use serde_json::json;
 
 use crate::kit::verbs::list_by_default;
@@ -54,7 +54,7 @@ fn spec() -> Spec {
         .more("A final * makes the name a prefix, here and in the next three options.")
         .value("consume", Kind::Text, "topic", format!("{topic} read; repeatable."))
         .value("group", Kind::Text, "name", "A group for --consume; repeatable.")
-        .default("*")
+        .more("Default: the group with the user's name.")
         .value("transactional-id", Kind::Text, "id", "An id for its transactions; repeatable.")
         .value("directory", Kind::File, "dir", "Where the client files go.")
         .default(".")
@@ -64,6 +64,7 @@ fn spec() -> Spec {
             "SASL_SSL://host:port",
             "Where the user connects. Default: where this command does.",
         )
+        .value("ignore", Kind::Text, "obstacle", "Add or delete despite it.")
         .output()
 }
 
@@ -130,11 +131,23 @@ async fn describe(given: &ParsedArgs, user: &str, out: &mut Out) -> Result<(), S
     given.report(&result, &text, out)
 }
 
+/// Whether this command may be logged in with the password of `user`.
+pub(crate) fn is_caller(given: &ParsedArgs, user: &str) -> Result<bool, Stop> {
+    let own = given.properties()?;
+    let protocol = own.get("security.protocol").unwrap_or_default().to_ascii_uppercase();
+    // An error means that the login is in a JAAS file, which only the client reads.
+    let login = Credentials::from_properties(&|key| own.get(key).map(str::to_owned), || Ok(None));
+    Ok(protocol.contains("SASL") && login.ok().is_none_or(|it| it.user() == Some(user)))
+}
+
 /// Deletes the credentials first: the broker refuses that for the nodes' own user, which must then
 /// keep its ACLs.
 async fn delete(given: &ParsedArgs, user: &str, out: &mut Out) -> Result<(), Stop> {
     let admin = given.admin()?;
     let credentials = existing(&admin, user).await?;
+    if is_caller(given, user)? {
+        acls::check_own_deletion(&admin, user, &given.values("ignore")).await?;
+    }
     let acls = rights::revocable(&admin, user).await?;
     for (mechanism, _) in credentials {
         let deleted = admin.delete_scram(user, &[mechanism.code()]).await?;

@@ -11,9 +11,6 @@ use crate::kit::{ParsedArgs, Stop};
 
 /// The ACLs that the options ask for.
 pub(super) fn requested(given: &ParsedArgs, user: &str) -> Result<Vec<Acl>, Stop> {
-    if given.has("group") && !given.has("consume") {
-        return Err(given.usage("--group needs --consume"));
-    }
     let names = |option: &'static str| -> Vec<String> {
         given.values(option).into_iter().map(str::to_owned).collect()
     };
@@ -23,7 +20,7 @@ pub(super) fn requested(given: &ParsedArgs, user: &str) -> Result<Vec<Acl>, Stop
         groups: names("group"),
         transactional_ids: names("transactional-id"),
     };
-    Ok(rights.acls(user))
+    Ok(rights.acls(user, &given.values("ignore"))?)
 }
 
 /// The ACLs that allow `user` something, except those whose removal may open a resource to all.
