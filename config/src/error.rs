@@ -1,7 +1,11 @@
 //! Configuration errors.
 
+use std::borrow::Cow;
 use std::fmt;
 use std::path::PathBuf;
+
+/// What is shown in place of a secret.
+const HIDDEN: &str = "[hidden]";
 
 /// An invalid setting, with a description of what is valid.
 ///
@@ -39,7 +43,7 @@ pub enum SettingError {
         /// The conflict, and how to resolve it.
         reason: String,
     },
-    /// No topic, group or client key has this name.
+    /// No broker, topic, group or client key has this name.
     Unknown {
         /// The resource type in which the key was looked up: `topic`, `group`…
         scope: &'static str,
@@ -100,8 +104,32 @@ impl SettingError {
 
 /// The value of `key` as an error may quote it.
 pub(crate) fn shown(key: &str, value: String) -> String {
-    let is_secret = crate::definition_of(key).is_some_and(|(_, definition)| definition.sensitive());
-    if is_secret { "[hidden]".to_owned() } else { value }
+    // Errors also name variables, whose values their callers have judged.
+    if crate::definition_of(key).is_some() { shown_value(key, &value).into_owned() } else { value }
+}
+
+/// The value of the broker key `key` without its secrets. That of an unknown key may be one too.
+#[doc(hidden)]
+#[must_use]
+pub fn shown_value<'a>(key: &str, value: &'a str) -> Cow<'a, str> {
+    let is_secret = crate::definition_of(key).is_none_or(|(_, definition)| definition.sensitive());
+    if is_secret { HIDDEN.into() } else { without_credentials(value) }
+}
+
+/// Hides the user, the password and the query, if `value` is an HTTP URL.
+#[doc(hidden)]
+#[must_use]
+pub fn without_credentials(value: &str) -> Cow<'_, str> {
+    let is_web = |scheme: &str| ["http", "https"].contains(&&*scheme.trim().to_lowercase());
+    let Some((scheme, rest)) = value.split_once("://").filter(|it| is_web(it.0)) else {
+        return value.into();
+    };
+    // Either part may contain the other's separator unescaped, and then all is hidden.
+    let start = rest.rfind('@').map_or(0, |at| at + 1);
+    let end = rest.find('?').unwrap_or(rest.len());
+    let credentials = if start > 0 { format!("{HIDDEN}@") } else { String::new() };
+    let query = if end < rest.len() { format!("?{HIDDEN}") } else { String::new() };
+    format!("{scheme}://{credentials}{}{query}", rest.get(start..end).unwrap_or_default()).into()
 }
 
 impl fmt::Display for SettingError {
@@ -114,6 +142,9 @@ impl fmt::Display for SettingError {
             Self::EmptyMember { key } => write!(f, "{key} contains an empty list item"),
             Self::Conflict { key, value, reason } => {
                 write!(f, "Invalid value {value} for configuration {key}: {reason}")
+            }
+            Self::Unknown { scope: "broker", key } => {
+                write!(f, "Unknown broker config name: {key}; {}", crate::load::advice(key))
             }
             Self::Unknown { scope, key } => write!(f, "Unknown {scope} config name: {key}"),
             Self::NotDynamic { key, reason } => write!(f, "{key}: {reason}"),

@@ -35,6 +35,8 @@ pub use definition::{
     Definition, Importance, Kind, MayBeEmpty, Rule, Scope, Standing, Synonym, Update,
 };
 pub use error::SettingError;
+#[doc(hidden)]
+pub use error::{shown_value, without_credentials};
 pub use files::{
     line_of, read_client_properties, read_properties, read_properties_as_utf8, read_text,
 };

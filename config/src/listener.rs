@@ -63,6 +63,11 @@ pub struct Listener {
     pub max_connection_creation_rate: i32,
 }
 
+impl Listener {
+    /// The host that stands for both loopback addresses.
+    pub const LOCALHOST: &str = "localhost";
+}
+
 impl fmt::Display for Listener {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         if self.host.contains(':') {

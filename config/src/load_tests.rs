@@ -152,10 +152,10 @@ fn unused_zookeeper_keys_get_one_line_together() {
 
 #[test]
 fn unknown_keys_get_a_suggestion() {
-    let loaded = load("log.retension.hours=1\nsegment.bytes=5\nqqq=1\n", &[], &[]).expect("valid");
+    let loaded = load("log.retension.hour=1\nsegment.bytes=5\nqqq=1\n", &[], &[]).expect("valid");
     let lines = said(&loaded);
     assert_eq!(lines.len(), 3, "{lines:?}");
-    assert!(lines[0].contains("log.retension.hours") && lines[0].contains("log.retention.hours?"));
+    assert!(lines[0].contains("log.retension.hour ") && lines[0].contains("log.retention.hours?"));
     assert!(lines[1].contains("qqq (file)"), "{}", lines[1]);
     assert!(lines[2].contains("log.segment.bytes?"), "{}", lines[2]);
 }
@@ -222,6 +222,52 @@ fn addresses_of_old_releases_become_listeners() {
     let loaded = load("port=9192\nlisteners=PLAINTEXT://:1\n", &[], &[]).expect("valid");
     assert_eq!(loaded.settings.listeners[0].port, 1);
     assert_eq!(loaded.notices.len(), 1, "{:?}", said(&loaded));
+}
+
+#[test]
+fn a_broker_listens_on_loopback_unless_other_machines_must_reach_it() {
+    let listener = |file: &str, environment: &[(&str, &str)]| {
+        let settings = load(file, environment, &[]).expect("valid").settings;
+        let listener = settings.listeners[0].to_string();
+        assert_eq!(settings.get("listeners"), Some(&*listener), "{file}");
+        assert_eq!(settings.is_local_by_default(), listener.contains("localhost"), "{file}");
+        listener
+    };
+    let broker = "process.roles=broker\nnode.id=9\ncontroller.quorum";
+    for file in [
+        "",
+        "port=9092",
+        "zookeeper.connect=localhost:2181,127.0.0.2,[::1]:2181/kafka",
+        &format!("{broker}.voters=1@localhost:9093"),
+        include_str!("../server.properties"),
+    ] {
+        assert_eq!(listener(file, &[]), "PLAINTEXT://localhost:9092", "{file}");
+        let image = [("OTTLA_IN_IMAGE", "true"), ("KAFKA_ADVERTISED_LISTENERS", "")];
+        assert_eq!(listener(file, &image), "PLAINTEXT://:9092", "{file}");
+    }
+    for file in [
+        "listeners=PLAINTEXT://:9092",
+        "advertised.listeners=PLAINTEXT://localhost:9092",
+        "port=9092\nadvertised.host.name=kafka",
+        "port=9092\nzookeeper.connect=zk",
+        "zookeeper.connect=localhost:2181,10.0.0.2:2181/kafka",
+        &format!("{broker}.voters=1@localhost:9093,2@b:9093"),
+        &format!("{broker}.bootstrap.servers=b:9093"),
+    ] {
+        assert_eq!(listener(file, &[]), "PLAINTEXT://:9092", "{file}");
+    }
+}
+
+#[test]
+fn a_url_is_shown_without_its_credentials() {
+    for (url, shown) in [
+        ("https://idp/token", "https://idp/token"),
+        ("https://app:s3/c@ret@idp/token", "https://[hidden]@idp/token"),
+        ("http://idp/token?client_secret=s3cret", "http://idp/token?[hidden]"),
+        ("http://app:s3?cret@idp", "http://[hidden]@?[hidden]"),
+    ] {
+        assert_eq!(crate::shown_value("sasl.oauthbearer.token.endpoint.url", url), shown);
+    }
 }
 
 #[test]
@@ -352,7 +398,7 @@ fn the_file_that_ottla_ships_holds_the_defaults() {
     // Some defaults adapt to the machine or the cluster, but only while their key is not set.
     let shipped = load(file, &[], &[]).expect("valid").settings;
     let set = Vec::from_iter(shipped.values().fixed().map(|(key, _)| key)).join(" ");
-    assert_eq!(set, "listeners log.dirs node.id ottla.http.listener ottla.http.listener.required");
+    assert_eq!(set, "log.dirs node.id ottla.http.listener ottla.http.listener.required");
 
     let lines = file.lines().filter(|line| !line.starts_with("# "));
     let uncommented = Vec::from_iter(lines.map(|line| line.trim_start_matches('#'))).join("\n");

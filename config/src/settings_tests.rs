@@ -15,7 +15,7 @@ fn defaults_are_kafkas() {
     assert_eq!(settings.log_dirs, [PathBuf::from("data")]);
     assert_eq!(settings.metadata_log_dir, PathBuf::from("data"));
     assert_eq!(settings.listeners.len(), 1);
-    assert_eq!(settings.advertised_listeners[0].to_string(), "PLAINTEXT://:9092");
+    assert_eq!(settings.advertised_listeners[0].to_string(), "PLAINTEXT://localhost:9092");
     assert_eq!(settings.inter_broker_listener_name, "PLAINTEXT");
 }
 

@@ -17,9 +17,10 @@ fn scope(word: &str) -> Scope {
 }
 
 /// Keys whose default differs from Kafka's, because Ottla needs no value or has a better one.
-const OWN_DEFAULTS: [&str; 5] = [
+const OWN_DEFAULTS: [&str; 6] = [
     "controller.listener.names",
     "group.share.max.record.lock.duration.ms",
+    "listeners",
     "log.dir",
     "node.id",
     "process.roles",

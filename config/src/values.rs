@@ -63,6 +63,8 @@ pub struct Given {
 /// All configured values, static and dynamic.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Values {
+    /// The table's defaults, and those that depend on other settings.
+    defaults: Source,
     /// The static settings (those read at startup), including the keys derived from them.
     start: Source,
     /// The static settings, sorted by key.
@@ -85,9 +87,7 @@ pub struct Values {
 /// Hides passwords, and the values of unknown keys, which may be passwords too.
 impl fmt::Debug for Values {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let is_public =
-            |key: &str| crate::definition_of(key).is_some_and(|(_, it)| !it.sensitive());
-        let shown = |(key, text)| (key, if is_public(key) { text } else { "[hidden]" });
+        let shown = |(key, text)| (key, crate::shown_value(key, text));
         f.debug_map().entries(self.every().map(shown)).finish()
     }
 }
@@ -105,6 +105,7 @@ impl Values {
     pub(crate) fn of(layers: impl IntoIterator<Item = Source>, pinned: Source) -> Self {
         let start = Source::merge(layers.into_iter().chain([pinned.clone()]));
         let mut values = Self {
+            defaults: Source::defaults(),
             start,
             fixed: BTreeMap::new(),
             pinned,
@@ -124,7 +125,7 @@ impl Values {
         let given = |(text, layer): (&str, Layer)| Given { text: text.to_owned(), layer };
         self.fixed = self.start.iter().map(|(key, it)| (key.to_owned(), given(it))).collect();
         self.effective = Source::merge([
-            Source::defaults(),
+            self.defaults.clone(),
             self.start.clone(),
             Source::new(Layer::DynamicDefaultBroker, None, &self.cluster),
             Source::new(Layer::DynamicBroker, None, &self.broker),
@@ -163,6 +164,22 @@ impl Values {
         self.start.set_derived(key, text, latest);
         self.causes.insert(key.to_owned(), causes.iter().map(|&cause| cause.to_owned()).collect());
         self.merge_layers();
+    }
+
+    /// Replaces the default of `key`.
+    pub(crate) fn set_default(&mut self, key: &str, text: &str) {
+        if self.default_of(key) != Some(text) {
+            let own = Source::new(Layer::Default, None, [(key, text)]);
+            self.defaults = Source::merge([self.defaults.clone(), own]);
+            self.merge_layers();
+        }
+    }
+
+    /// The value that `key` has if it is not set.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn default_of(&self, key: &str) -> Option<&str> {
+        self.defaults.get(key).map(|(text, _)| text)
     }
 
     /// Replaces the static value of `key`, which has placeholders, by its resolved `text`.

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use ottla_broker::broker::{Broker, StartError, StartOptions};
+use ottla_broker::protocol::how_to_open;
 use ottla_broker::restore::{RestoreError, restore_if_empty};
 use ottla_config::{Notice, Scope, SettingError, Settings, Sources, Standing, lookup};
 use ottla_log::storage::{Disk, RealDisk, ScratchDisk, StorageError};
@@ -92,7 +93,8 @@ impl EngineBuilder {
     }
 
     /// Sets one of Kafka's settings, or one of Ottla's own; a later call for the same key wins.
-    /// The start logs a warning for a key that has no effect, with the nearest known key.
+    /// The start fails for a key that looks misspelt, and logs a warning for others that have no
+    /// effect.
     pub fn config(mut self, key: impl Into<String>, value: impl ToString) -> Self {
         self.pairs.push((key.into(), value.to_string()));
         self
@@ -196,6 +198,10 @@ impl EngineBuilder {
         let directory = if self.ephemeral { Some(self.temporary_directory()?) } else { None };
         let pairs = self.pairs.iter().map(|(key, value)| (key.as_str(), value.as_str()));
         let settings = Arc::new(Settings::with(pairs).map_err(StartError::Setting)?);
+        // A misspelt key could turn a restore into a drill.
+        if self.restores {
+            settings.check_spelling().map_err(|it| StartError::Setting(it.error))?;
+        }
         if let Some(principal) = self.principal.as_ref().filter(|_| settings.authorizer.is_none()) {
             return Err(StartError::Setting(SettingError::Conflict {
                 key: "authorizer.class.name".to_owned(),
@@ -219,12 +225,16 @@ impl EngineBuilder {
             restored.map_err(|error| restore_failure(&settings, error))?;
         }
         let broker = Broker::start_with_options(settings, disk, options).await?;
+        let is_local = broker.node().settings.is_local_by_default();
+        let local = broker.listeners().first().filter(|_| is_local);
+        let advice = local.map(|it| format!("; {}", how_to_open(it.bound.port())));
         tracing::info!(
             node = %broker.node().broker_id,
             listeners = ?broker.listeners().iter().map(|it| it.bound).collect::<Vec<_>>(),
             data = ?broker.node().settings.log_dirs,
-            "Ottla engine started in {} ms",
-            broker.ready_after().as_millis()
+            "Ottla engine started in {} ms{}",
+            broker.ready_after().as_millis(),
+            advice.unwrap_or_default()
         );
         Engine::from_broker(broker, directory, self.principal).start_services().await
     }
@@ -283,9 +293,16 @@ mod tests {
     fn unknown_keys_are_reported_with_the_nearest_known_key() {
         let builder = Engine::ephemeral().config("listener.name.a.max.connections", 5);
         assert_eq!(ignored_keys(&builder.pairs), []);
-        let builder = builder.config("log.dris", "x").config("bootstrap.servers", "x:1");
+        let builder = builder.config("log.retension.hour", 1).config("bootstrap.servers", "x:1");
         let lines: Vec<_> = ignored_keys(&builder.pairs).iter().map(Notice::to_string).collect();
         assert_eq!(lines.len(), 2, "{lines:?}");
-        assert!(lines.iter().any(|line| line.contains("did you mean log.dir")), "{lines:?}");
+        assert!(lines.iter().any(|line| line.contains("mean log.retention.hours")), "{lines:?}");
+    }
+
+    #[actix::test]
+    async fn a_misspelt_key_stops_the_start() {
+        let started = Engine::ephemeral().config("ottla.backup.enabled", true).start().await;
+        let error = started.err().unwrap().to_string();
+        assert!(error.contains("did you mean ottla.backup.enable?"), "{error}");
     }
 }

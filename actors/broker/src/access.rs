@@ -3,7 +3,7 @@
 //! | file | provides |
 //! |---|---|
 //! | `token` | the proof that a connection comes from a registered node |
-//! | `lockout` | the refusal of a start or an ACL that would shut out nodes |
+//! | `lockout` | the refusal of a start or an ACL that would shut out nodes, or not be enforced |
 //! | `dead_letter_owner` | whose rights a group's dead letters are written with |
 
 mod dead_letter_owner;
@@ -15,7 +15,7 @@ use std::fmt::Display;
 
 pub(crate) use dead_letter_owner::{DEAD_LETTER_OWNER, owner_name, record_dead_letter_owner};
 use kafka_protocol::error::ResponseError;
-pub(crate) use lockout::warn_of_gaps;
+pub(crate) use lockout::{authorizer_feature, missing_authorizer, warn_of_gaps};
 use ottla_config::Settings;
 use ottla_metadata::acl::{
     Authorizer, Denial, DenialLimiter, Operation, Resource, ResourceKind, Subject, Verdict,

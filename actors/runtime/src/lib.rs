@@ -69,7 +69,7 @@ pub use memory_budget::{
 pub use memory_limit::{fit_memory_limit, machine_memory};
 pub use named::{ActorName, start_here};
 pub use panics::log_panics;
-pub use ports::{ensure_port_is_free, listen_on};
+pub use ports::{ensure_port_is_free, listen_on, listen_on_loopback};
 pub use registry::{Generation, Registry, Route};
 pub use reply::{Reply, ReplyFuture, ReplyPort};
 pub use restarts::RestartPolicy;

@@ -47,6 +47,28 @@ pub fn listen_on(address: impl ToSocketAddrs) -> io::Result<TcpListener> {
     TcpListener::bind(&*addresses)
 }
 
+/// Calls `bind` for 127.0.0.1 and, if this machine has it, for ::1, with the same port. Clients
+/// resolve `localhost` to either, and some try only one.
+///
+/// # Errors
+/// The port is in use on either address, or 127.0.0.1 cannot be bound.
+pub fn listen_on_loopback(
+    port: u16,
+    bind: &dyn Fn(SocketAddr) -> io::Result<TcpListener>,
+) -> io::Result<Vec<TcpListener>> {
+    // These stay bound, so that the system chooses another port.
+    let mut unsuitable = Vec::new();
+    loop {
+        let ipv4 = bind((Ipv4Addr::LOCALHOST, port).into())?;
+        match bind((Ipv6Addr::LOCALHOST, ipv4.local_addr()?.port()).into()) {
+            Ok(ipv6) => return Ok(vec![ipv4, ipv6]),
+            Err(error) if error.kind() != io::ErrorKind::AddrInUse => return Ok(vec![ipv4]),
+            Err(_) if port == 0 => unsuitable.push(ipv4),
+            Err(error) => return Err(error),
+        }
+    }
+}
+
 /// False for another machine's address, to which nothing is sent.
 fn accepts_connections(target: SocketAddr) -> bool {
     // TCP can connect a socket to itself.
@@ -64,6 +86,22 @@ fn bind_exclusively(address: SocketAddr) -> io::Result<()> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn loopback_needs_its_port_on_both_addresses_unless_there_is_no_ipv6() {
+        let count = |port, failure: Option<io::ErrorKind>| {
+            let failure = std::cell::Cell::new(failure);
+            let bind = |address: SocketAddr| match address.is_ipv6().then(|| failure.take()) {
+                Some(Some(kind)) => Err(kind.into()),
+                _ => TcpListener::bind((Ipv4Addr::LOCALHOST, 0)),
+            };
+            listen_on_loopback(port, &bind).ok().map(|sockets| sockets.len())
+        };
+        assert_eq!(count(1, None), Some(2));
+        assert_eq!(count(1, Some(io::ErrorKind::AddrNotAvailable)), Some(1));
+        assert_eq!(count(1, Some(io::ErrorKind::AddrInUse)), None);
+        assert_eq!(count(0, Some(io::ErrorKind::AddrInUse)), Some(2));
+    }
 
     #[test]
     fn a_served_port_is_in_use_under_each_address_that_reaches_it() {

@@ -31,8 +31,10 @@ pub struct Config {
     pub data_dir: PathBuf,
     /// `dataLogDir`, which is only checked for the files of Apache ZooKeeper.
     pub(crate) data_log_dir: PathBuf,
-    /// `clientPortAddress`; `None` means all addresses.
+    /// `clientPortAddress`.
     pub(crate) host: Option<String>,
+    /// Whether the server listens on all addresses, not on loopback, if it has no `host`.
+    pub is_open_by_default: bool,
     pub(crate) port: u16,
     pub(crate) tick_ms: i32,
     pub(crate) min_session_timeout_ms: i32,
@@ -72,6 +74,7 @@ impl Config {
             data_dir: PathBuf::new(),
             data_log_dir: PathBuf::new(),
             host: None,
+            is_open_by_default: false,
             port: 2181,
             tick_ms: 3_000,
             min_session_timeout_ms: -1,
@@ -110,6 +113,8 @@ impl Config {
 
     /// Takes a `server.N=host:port:port[:role][;[host:]port]` line that names only this server.
     fn set_server(&mut self, key: &str, value: &str) -> Result<(), ConfigError> {
+        let is_local = |host: &&str| value.trim().starts_with(host);
+        self.is_open_by_default = !["localhost:", "127.", "[::1]"].iter().any(is_local);
         let Some((_, client)) = value.split_once(';') else { return Ok(()) };
         let (host, port) = client.trim().rsplit_once(':').unwrap_or(("", client.trim()));
         if !host.is_empty() {
@@ -117,6 +122,12 @@ impl Config {
         }
         self.port = number(key, port)?;
         Ok(())
+    }
+
+    /// Whether the server listens on loopback because the settings name no address.
+    #[must_use]
+    pub fn is_local_by_default(&self) -> bool {
+        self.host.is_none() && !self.is_open_by_default
     }
 
     /// Takes a system property of the JVM, by which Apache ZooKeeper is configured too.
@@ -186,6 +197,14 @@ mod tests {
     fn a_single_server_line_may_name_the_client_address() {
         let config = Config::of("dataDir=/d server.1=a:2888:3888:participant;[::1]:7").unwrap();
         assert_eq!((config.host.as_deref(), config.port), (Some("::1"), 7));
+    }
+
+    #[test]
+    fn the_server_is_local_unless_the_file_names_an_address() {
+        let is_local =
+            |pair| Config::of(&format!("dataDir=/d {pair}")).unwrap().is_local_by_default();
+        assert!(is_local("clientPort=1") && is_local("server.1=localhost:2888:3888;2181"));
+        assert!(!is_local("clientPortAddress=0.0.0.0") && !is_local("server.1=zk:2888:3888"));
     }
 
     #[test]

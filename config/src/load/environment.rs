@@ -6,11 +6,12 @@
 //! meant for the broker causes a notice and never fails startup.
 
 use super::notice::Notice;
-use super::{bitnami, container, jvm};
+use super::{bitnami, container, jvm, misspelling};
 use crate::definition::Standing;
 use crate::files::unescape;
 use crate::layers::{Source, Variable};
 use crate::settings::definition_of;
+use crate::values::Layer;
 
 /// The variables that hold the cluster id.
 const CLUSTER_IDS: [&str; 3] = ["CLUSTER_ID", "KAFKA_CLUSTER_ID", "KAFKA_KRAFT_CLUSTER_ID"];
@@ -83,7 +84,13 @@ pub(super) fn read(variables: &[(String, String)], file: &Source) -> Environment
     }
     for (name, value) in &sorted {
         if let Some(rest) = name.strip_prefix("OTTLA_").filter(|rest| !rest.is_empty()) {
-            environment.take(name, own_name(rest), value);
+            let key = own_name(rest);
+            if definition_of(&key).is_some() || misspelling::is_meant_as_setting(&key) {
+                environment.take(name, key, value);
+            } else {
+                let layer = Layer::Environment;
+                environment.notices.push(Notice::Unknown { key, layer, like: None });
+            }
         }
     }
     if !services.is_empty() {
@@ -183,7 +190,8 @@ fn describes_a_service(name: &str, value: &str) -> bool {
     }
     let address = ["tcp://", "udp://", "sctp://"].iter().any(|scheme| value.starts_with(scheme));
     let service = name.ends_with("_SERVICE_HOST") || name.contains("_SERVICE_PORT");
-    (address && name.contains("_PORT")) || service || names_a_port(name)
+    let is_linked = name.starts_with("OTTLA_ENV_");
+    (address && name.contains("_PORT")) || service || is_linked || names_a_port(name)
 }
 
 /// Whether a name has a part such as `_PORT_9092_TCP`.

@@ -1,6 +1,7 @@
 //! Translates keys of older Kafka releases that Ottla can still act on.
 
 use super::notice::Notice;
+use crate::settings::default_host;
 use crate::values::Values;
 
 /// Translates legacy keys to current ones, unless those are set too.
@@ -33,7 +34,8 @@ fn address(values: &mut Values, new: &str, host: &str, port: &str, notices: &mut
     let host = [host, "host.name"].into_iter().find(is_given);
     let port = [port, "port"].into_iter().find(is_given);
     let text = |key: Option<&str>| key.and_then(|key| values.text(key)).map(str::trim);
-    let (host_text, port_text) = (text(host).unwrap_or(""), text(port).unwrap_or("9092"));
+    let host_text = text(host).unwrap_or_else(|| default_host(values));
+    let port_text = text(port).unwrap_or("9092");
     let value = format!("PLAINTEXT://{host_text}:{port_text}");
     let causes: Vec<&str> = host.into_iter().chain(port).collect();
     values.set_derived(new, &value, &causes);

@@ -8,6 +8,7 @@ mod environment;
 mod implied;
 mod jvm;
 mod legacy;
+mod misspelling;
 mod notice;
 pub(crate) mod providers;
 
@@ -17,13 +18,14 @@ use std::path::{Path, PathBuf};
 
 pub use container::is_ottla_image;
 pub use jvm::{SystemProperty, jaas_file, system_properties};
+pub(crate) use misspelling::advice;
 pub use notice::{Notice, closest};
 
 use self::implied::Implied;
 use crate::error::SettingError;
 use crate::files::{line_of, read_settings};
 use crate::layers::Source;
-use crate::settings::{Settings, definition_of, derive_listeners, invalid_values};
+use crate::settings::{Settings, definition_of, derive_listeners, invalid_values, open_by_default};
 use crate::values::{Layer, Values};
 
 /// Where settings are read from.
@@ -108,6 +110,19 @@ impl Settings {
         Self::load_under(sources, Path::new("/"))
     }
 
+    /// Checks that no key looks misspelt. A start does this, but [`Self::load`] does not, so that
+    /// the settings can still be used to find and stop a broker that is running.
+    ///
+    /// # Errors
+    /// [`LoadError`] for the first such key, with all others attached.
+    pub fn check_spelling(&self) -> Result<(), LoadError> {
+        let values = self.values();
+        let mut errors = misspelling::errors(values).map(|it| LoadError::of(it, values, None));
+        let Some(first) = errors.next() else { return Ok(()) };
+        let beside = Box::new(Beside { more: errors.collect(), notices: Vec::new() });
+        Err(LoadError { beside, ..first })
+    }
+
     /// Like [`Self::load`], with the fixed paths of container images below `root`.
     fn load_under(sources: &Sources, root: &Path) -> Result<Loaded, LoadError> {
         let variables = &sources.environment;
@@ -134,6 +149,10 @@ impl Settings {
         let Implied { settings, mut errors, .. } = implied;
         values.insert_above_file(Source::of_variables(settings));
         notice::about_keys(&values, &mut notices);
+        // A published port does not reach a container's loopback interface.
+        if is_ottla_image(variables) {
+            open_by_default(&mut values);
+        }
         if errors.is_empty() {
             legacy::translate(&mut values, &mut notices);
             derive_listeners(&mut values);
@@ -148,6 +167,8 @@ impl Settings {
                 }
             }
         }
+        // A misspelt key may be the cause of the other errors.
+        errors.splice(..0, misspelling::errors(&values));
         // Each key is reported once.
         let mut reported = BTreeSet::new();
         errors.retain(|error| reported.insert(error.key().map(str::to_owned)));
@@ -176,7 +197,7 @@ fn known_pairs(path: &Path) -> Result<Vec<(String, String)>, SettingError> {
     let is_known = |key: &str| {
         let is_plain = key.chars().all(|it| it.is_ascii_alphanumeric() || "._-".contains(it));
         // Also accept a misspelled key, or any plain dotted name: the file's format is then right,
-        // and the unknown key gets its own startup notice.
+        // and the unknown key gets its own message.
         definition_of(key).is_some()
             || notice::suggest_key(key).is_some()
             || is_plain && key.contains('.')

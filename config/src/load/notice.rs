@@ -2,6 +2,7 @@
 
 use std::fmt;
 
+use super::misspelling::is_misspelt;
 use super::providers::is_provider_key;
 use crate::definition::{Scope, Standing};
 use crate::settings::{Settings, definition_of};
@@ -155,7 +156,7 @@ pub(super) fn remove_stray_lines(pairs: &mut Vec<(String, String)>, notices: &mu
 }
 
 /// Adds a notice for each configured key that Ottla does not act on, and one for all ZooKeeper
-/// keys.
+/// keys. A misspelt key gets an error instead.
 pub(super) fn about_keys(values: &Values, notices: &mut Vec<Notice>) {
     let mut zookeeper = Vec::new();
     for (key, given) in values.fixed() {
@@ -166,7 +167,7 @@ pub(super) fn about_keys(values: &Values, notices: &mut Vec<Notice>) {
             Some(Standing::Noted(said)) => notices.push(Notice::Noted { key, said }),
             Some(Standing::Old(said)) => notices.push(Notice::Old { key, said }),
             Some(Standing::ZooKeeper) => zookeeper.push(key),
-            None if is_provider_key(&key) => {}
+            None if is_provider_key(&key) || is_misspelt(values, &key) => {}
             None if key.starts_with("zookeeper.") => zookeeper.push(key),
             None => {
                 let like = suggest_key(&key);

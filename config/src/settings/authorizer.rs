@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use super::Settings;
 use crate::error::SettingError;
 use crate::values::Values;
 
@@ -55,6 +56,15 @@ impl AuthorizerSettings {
     }
 }
 
+impl Settings {
+    /// Whether `authorizer.class.name` is missing, as opposed to set or explicitly empty.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn omits_authorizer(&self) -> bool {
+        self.authorizer.is_none() && self.values.given(CLASS).is_none()
+    }
+}
+
 fn text<'a>(values: &'a Values, key: &str) -> &'a str {
     values.text(key).unwrap_or_default().trim()
 }
@@ -81,7 +91,6 @@ pub(super) fn unsupported_authorizers(values: &Values) -> impl Iterator<Item = S
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::Settings;
 
     const ON: (&str, &str) = (CLASS, AuthorizerSettings::CLASS_NAME);
 

@@ -1,23 +1,71 @@
-//! Derives `listeners` when only `advertised.listeners` is set.
+//! Chooses the listeners when `listeners` is not set.
+//!
+//! The broker listens on loopback, unless its settings show that other machines must reach it.
 //!
 //! With only `advertised.listeners` set, Ottla listens on the advertised ports on all interfaces,
 //! like Kafka's container image: `PLAINTEXT://broker:29092,HOST://localhost:9092` opens ports 29092
 //! and 9092. If a single PLAINTEXT address with a port other than 9092 is advertised, 9092 is
 //! opened as well, because a proxy or container runtime may forward to that port.
 
-use crate::listener::Listener;
+use std::net::IpAddr;
+
+use super::Settings;
+use super::quorum::{SERVERS, VOTERS};
+use crate::listener::{Listener, parse_address};
 use crate::values::Values;
 
 const LISTENERS: &str = "listeners";
 const ADVERTISED: &str = "advertised.listeners";
 /// The default broker port.
 const PORT: u16 = 9092;
+/// The default of `listeners` for a broker that other machines must reach.
+const OPEN: &str = "PLAINTEXT://:9092";
 
-/// Derives `listeners` from `advertised.listeners` if only the latter is set. Unparsable values are
-/// left for validation to report.
+/// Makes the listeners that have no configured host serve other machines.
+pub(crate) fn open_by_default(values: &mut Values) {
+    values.set_default(LISTENERS, OPEN);
+}
+
+/// The host of a listener for which only a port is configured.
+pub(crate) fn default_host(values: &Values) -> &'static str {
+    let advertised = [ADVERTISED, "advertised.host.name", "advertised.port"];
+    let peers = [VOTERS, SERVERS, "zookeeper.connect"];
+    let is_open = values.default_of(LISTENERS) == Some(OPEN)
+        || advertised.into_iter().any(|key| values.given(key).is_some())
+        || peers.into_iter().filter_map(|key| values.text(key)).any(names_another_machine);
+    if is_open { "" } else { Listener::LOCALHOST }
+}
+
+/// Reads a list of `[id@]host[:port]`, which a chroot may follow.
+fn names_another_machine(text: &str) -> bool {
+    let list = text.split('/').next().unwrap_or_default();
+    list.split(',').filter_map(|item| item.rsplit('@').next()).any(|address| {
+        let host = parse_address(address).map_or_else(|| address.trim().to_owned(), |it| it.0);
+        !(host.is_empty()
+            || host.eq_ignore_ascii_case(Listener::LOCALHOST)
+            || host.parse().is_ok_and(|ip: IpAddr| ip.is_loopback()))
+    })
+}
+
+impl Settings {
+    /// Whether the broker listens on loopback because its settings name no host.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn is_local_by_default(&self) -> bool {
+        let values = &self.values;
+        (values.given(LISTENERS).is_none() || values.causes(LISTENERS) == ["port"])
+            && default_host(values) == Listener::LOCALHOST
+    }
+}
+
+/// Chooses the default of `listeners`, and derives its value from `advertised.listeners` if only
+/// that is set. Unparsable values are left for validation to report.
 pub(crate) fn derive_listeners(values: &mut Values) {
     if values.given(LISTENERS).is_some() {
         return;
+    }
+    if default_host(values).is_empty() {
+        open_by_default(values);
     }
     let fixed = values.fixed().find(|(key, _)| *key == ADVERTISED);
     let Some(text) = fixed.map(|(_, given)| given.text.clone()) else { return };

@@ -18,7 +18,7 @@ use std::path::PathBuf;
 
 pub use authorizer::AuthorizerSettings;
 use derive::Derived;
-pub(crate) use listeners::derive_listeners;
+pub(crate) use listeners::{default_host, derive_listeners, open_by_default};
 pub use quorum::{QuorumSettings, Voter};
 pub use remote::RemoteUrl;
 pub(crate) use secured_listeners::{is_unused_security_key, secured_protocols};

@@ -58,6 +58,13 @@ impl Settings {
         self.ottla_backup_enable
     }
 
+    /// Whether there is a bucket, and the backup is off only because its setting is missing.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn omits_backup(&self) -> bool {
+        self.remote_url().is_some() && self.values.given(BACKUP).is_none()
+    }
+
     /// `ottla.backup.interval.ms`.
     #[must_use]
     pub fn backup_interval_ms(&self) -> i64 {

@@ -7,7 +7,7 @@ pub(super) static KEYS: &[Definition] = &[
         "ottla.backup.enable",
         Kind::Boolean,
         "Whether all topics and the metadata are continuously copied to ottla.remote.url. Give all \
-         nodes the same value.",
+         nodes the same value. The last restore points expire only if it is set to false.",
     )
     .default("false"),
     key(

@@ -9,7 +9,8 @@ pub(super) static KEYS: &[&[Definition]] = &[
             "authorizer.class.name",
             Kind::String,
             "Set to org.apache.kafka.metadata.authorizer.StandardAuthorizer to check every \
-             request against the ACLs. If not set: every client has full access.",
+             request against the ACLs. If empty: every client has full access. If not set: the \
+             same, but the node does not run with ACLs.",
         )
         .default("")
         .low(),

@@ -42,9 +42,10 @@ key(
         "listeners",
         Kind::List,
         "Where the broker listens, as NAME://host:port. No host means every interface, port 0 \
-         any free port. If not set: the names and ports of advertised.listeners.",
+         any free port. If not set: the names and ports of advertised.listeners, or else port \
+         9092, on every interface only in the image or if the settings name another machine.",
     )
-    .default("PLAINTEXT://:9092")
+    .default("PLAINTEXT://localhost:9092")
     .rule(Rule::Members(&[], MayBeEmpty::No))
     .high()
     .per_broker(),

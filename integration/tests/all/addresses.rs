@@ -2,6 +2,7 @@
 //! and with an unreachable advertised address.
 
 use std::fs;
+use std::net::TcpListener;
 use std::path::Path;
 use std::process::{Command, Output};
 use std::time::Duration;
@@ -128,7 +129,7 @@ fn a_compose_file_of_kafka_starts_a_broker() {
 }
 
 #[test]
-fn local_clients_get_localhost_by_default() {
+fn only_local_clients_are_served_by_default() {
     let [port, other] = free_ports();
     let data = ["--port", &port.to_string(), "--data", "elsewhere"];
     let broker = Started::new(&[], &data);
@@ -138,14 +139,50 @@ fn local_clients_get_localhost_by_default() {
     let found = broker.run(&format!("{told} 127.0.0.1:{port}"));
     let found: serde_json::Value = serde_json::from_slice(&found.stdout).expect("JSON");
     assert_eq!((&found[0]["host"], &found[0]["port"]), (&"localhost".into(), &port.into()));
-    let said = format!("serves PLAINTEXT://localhost:{port} (listening on *:{port}");
+    let said = format!(
+        "serves PLAINTEXT://localhost:{port} (listening on 127.0.0.1:{port}; for other machines, \
+         set listeners=PLAINTEXT://:{port})"
+    );
     assert!(broker.child.output().contains(&said), "{}", broker.child.output());
+    if TcpListener::bind("[::1]:0").is_ok() {
+        let listed = broker.run(&format!("topics --list --bootstrap-server [::1]:{port}"));
+        assert_eq!(text(&listed.stdout), "t\n", "{listed:?}");
+    }
+    let planned = broker.run(&format!("start --dry-run {}", data.join(" ")));
+    assert!(planned.status.success(), "{planned:?}");
 
     // `--port` conflicts with an explicit `listeners` setting.
     let listeners = format!("listeners=PLAINTEXT://127.0.0.1:{other}");
     let refused = broker.run(&format!("start --port {other} --data more --override {listeners}"));
     assert_eq!(refused.status.code(), Some(2), "{refused:?}");
     assert!(text(&refused.stderr).contains("--port"), "{refused:?}");
+}
+
+#[test]
+fn a_dry_run_beside_the_broker_names_all_that_a_restart_would_stop() {
+    let [port, _] = free_ports();
+    let broker = Started::new(&[("KAFKA_LISTENERS", format!("PLAINTEXT://:{port}"))], &[]);
+    let topic = "--topic __connect-configs --bootstrap-server";
+    let connector = |name: &str, key: &str| {
+        let class = r#""connector.class":"io.debezium.connector.postgresql.PostgresConnector""#;
+        format!("connector-{name}\t{{\"properties\":{{{class},\"{key}\":\"public.a.b\"}}}}\n")
+    };
+    let (wrong, right) = ("column.excludes.list", "column.exclude.list");
+    let records = [connector("a", wrong), connector("b", wrong), connector("b", right)];
+    let file = broker.dir.path().join("records");
+    fs::write(&file, records.concat()).expect("a file");
+    let produce = format!("console-producer --property parse.key=true {topic} localhost:{port}");
+    let mut command = ottla(broker.dir.path());
+    let written = command.args(produce.split(' ')).stdin(fs::File::open(file).expect("a file"));
+    assert!(written.output().is_ok_and(|it| it.status.success()));
+
+    let typos = "--override ottla.backup.enabled=true --override min.insync.replica=2";
+    let planned = broker.run(&format!("start --dry-run --port {port} {typos}"));
+    let said = text(&planned.stdout);
+    let refused = Vec::from_iter(said.lines().filter(|line| line.starts_with("refused: ")));
+    let reasons = ["PLAINTEXT would close", "min.insync.replicas?", "enable?", "connector a would"];
+    assert_eq!((planned.status.code(), refused.len()), (Some(1), reasons.len()), "{said}");
+    assert!(refused.iter().zip(reasons).all(|(line, reason)| line.contains(reason)), "{said}");
 }
 
 #[test]

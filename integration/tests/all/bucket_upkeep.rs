@@ -112,3 +112,30 @@ fn a_deletion_that_fails_shows_in_the_log_and_in_doctor_until_it_works() {
     fs::remove_dir(obstacle).expect("removed");
     wait_for("the end of the stall", PATIENCE, || (!doctor().contains(stall)).then_some(()));
 }
+
+#[test]
+#[ignore = "gate"]
+fn only_an_explicit_false_lets_the_last_restore_point_expire() {
+    let (bucket, dir) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    let mut first = start(bucket.path(), 1000);
+    wait_for("a restore point", PATIENCE, || is_intact(bucket.path()).then_some(()));
+    first.stop();
+    let without_bucket = OttlaOptions::default().data_dir(first.data_dir());
+    let without_line = without_bucket
+        .clone()
+        .set("ottla.remote.url", format!("file://{}", bucket.path().display()))
+        .set("ottla.backup.retention.ms", 1000)
+        .set("remote.log.manager.task.interval.ms", 100);
+    let mut refused = without_line.spawn(dir.path());
+    assert!(!refused.wait_for_exit(PATIENCE).success());
+    assert!(refused.output().contains("had a backup in its last run"), "{}", refused.output());
+
+    // After this run, only the bucket tells of the backup.
+    without_bucket.start().stop();
+    let mut broker = without_line.start();
+    wait_for_line("nothing in the bucket expires", || broker.log());
+    assert!(is_intact(bucket.path()));
+    broker.set("ottla.backup.enable", false);
+    broker.restart();
+    wait_for("the point to expire", PATIENCE, || (!is_intact(bucket.path())).then_some(()));
+}

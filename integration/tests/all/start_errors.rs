@@ -29,8 +29,8 @@ fn a_port_in_use_names_its_setting() {
     let metrics = format!("ottla.metrics.listener=127.0.0.1:{port}");
     let expected = format!(
         "ottla: cannot listen on {metrics}: the port is in use; stop the process that uses it, or \
-         choose another with --override ottla.metrics.listener=:PORT (ottla.metrics.listener is \
-         set by --override)"
+         choose another port in ottla.metrics.listener (ottla.metrics.listener is set by \
+         --override)"
     );
     assert_eq!(refused(dir, &[], &["listeners=PLAINTEXT://127.0.0.1:0", &metrics]), expected);
 
@@ -93,4 +93,14 @@ fn the_last_line_says_why_the_controller_does_not_start() {
     let dirs = format!("log.dirs={}", data.display());
     let error = refused(&data, &[], &["listeners=PLAINTEXT://127.0.0.1:0", &dirs]);
     assert!(error.lines().last().is_some_and(|line| line.contains("quorum-state")), "{error}");
+}
+
+#[test]
+fn a_misspelt_key_is_refused_before_anything_is_created() {
+    let dir = tempfile::tempdir().expect("a directory");
+    fs::write(dir.path().join("f"), "ottla.backup.enabled=true\n").expect("written");
+    let expected = "ottla: Unknown broker config name: ottla.backup.enabled; did you mean \
+                    ottla.backup.enable? (set in f)";
+    assert_eq!(refused(dir.path(), &["f"], &["listeners=PLAINTEXT://127.0.0.1:0"]), expected);
+    assert!(!dir.path().join("data").exists());
 }

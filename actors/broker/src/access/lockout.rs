@@ -1,4 +1,5 @@
-//! Refuses a start or a change of ACLs that would shut out the nodes, which could then not undo it.
+//! Refuses a start or a change of ACLs that would shut out the nodes, which could then not undo it,
+//! or that would leave ACLs unenforced on a node whose settings omit the authorizer.
 //!
 //! On a listener without authentication, other nodes are `User:ANONYMOUS` like any client, and need
 //! ClusterAction from the addresses that they connect from.
@@ -9,7 +10,7 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use kafka_protocol::error::ResponseError;
-use ottla_config::{Listener, SecurityProtocol, SettingError, Settings};
+use ottla_config::{AuthorizerSettings, Listener, SecurityProtocol, SettingError, Settings};
 use ottla_metadata::acl::{Acl, AclFilter, Acls, Operation, Resource, ResourceKind, Subject};
 use ottla_metadata::{ApiError, BrokerEndpoint, MetadataImage};
 use ottla_wire::base::{BrokerId, Principal};
@@ -19,12 +20,54 @@ use super::AccessControl;
 
 const RESOLVE_TIMEOUT: Duration = Duration::from_secs(2);
 
+const AUTHORIZER: &str = "authorizer.class.name";
+
+/// The feature by which a node registers that its settings omit the authorizer.
+const OMITS_AUTHORIZER: &str = "ottla.omits.authorizer";
+
 /// How nodes that do not authenticate get their rights.
 const ADMIT_NODES: &str = "require client certificates or SASL there or, if no client can reach \
      them, add User:ANONYMOUS to super.users on every node";
 
 /// As whom, and from where, each other node last reached the controller listener.
 pub(super) type Peers = BTreeMap<BrokerId, (Principal, IpAddr)>;
+
+/// Why a node with these settings must not run with the ACLs of `image`.
+pub(crate) fn missing_authorizer(
+    settings: &Settings,
+    image: &MetadataImage,
+) -> Option<SettingError> {
+    (image.acls().count() > 0 && settings.omits_authorizer()).then(|| SettingError::Conflict {
+        key: AUTHORIZER.to_owned(),
+        value: "(not set)".to_owned(),
+        reason: format!(
+            "the cluster has ACLs, which this node would not enforce: set {AUTHORIZER}={} and \
+             super.users. To give every client full access instead, set it to the empty value, as \
+             with --override {AUTHORIZER}=",
+            AuthorizerSettings::CLASS_NAME
+        ),
+    })
+}
+
+/// What a node's registration says about its authorizer.
+pub(crate) fn authorizer_feature(settings: &Settings) -> Option<(String, i16, i16)> {
+    settings.omits_authorizer().then(|| (OMITS_AUTHORIZER.to_owned(), 1, 1))
+}
+
+/// Refuses the cluster's first ACL while a node runs that would have to stop because of it.
+fn check_first_acl(image: &MetadataImage) -> Result<(), ApiError> {
+    // A node without the broker role is fenced even while it runs.
+    let mut running = image.brokers().filter(|it| !it.fenced || !it.has_broker_role());
+    let open = running.find(|it| it.features.iter().any(|(name, ..)| name == OMITS_AUTHORIZER));
+    let Some(node) = open.filter(|_| image.acls().count() == 0) else { return Ok(()) };
+    let text = format!(
+        "node {} would not enforce ACLs: restart it with {AUTHORIZER}={}, or unregister it if it \
+         is gone",
+        node.id,
+        AuthorizerSettings::CLASS_NAME
+    );
+    Err(ApiError::new(ResponseError::SecurityDisabled, text))
+}
 
 /// The names of the listeners between nodes on which nobody authenticates, not even a node.
 fn anonymous_listeners(settings: &Settings) -> Vec<&str> {
@@ -118,10 +161,9 @@ impl AccessControl {
         if listeners.is_empty() || nodes < 2 || !is_shut {
             return Ok(());
         }
-        let key = "authorizer.class.name";
         Err(SettingError::Conflict {
-            key: key.to_owned(),
-            value: settings.get(key).unwrap_or_default().to_owned(),
+            key: AUTHORIZER.to_owned(),
+            value: settings.get(AUTHORIZER).unwrap_or_default().to_owned(),
             reason: format!(
                 "it would shut out the other nodes, which do not authenticate on the listeners {}: \
                  {ADMIT_NODES}",
@@ -133,7 +175,8 @@ impl AccessControl {
     /// Checks that the ACLs in `created` may be added, and those that `deleted` selects removed.
     ///
     /// # Errors
-    /// The nodes would no longer serve each other, and so could not even undo the change.
+    /// The nodes would no longer serve each other, and so could not even undo the change, or one
+    /// of them has no authorizer.
     pub(crate) async fn check_change(
         &self,
         settings: &Settings,
@@ -141,6 +184,9 @@ impl AccessControl {
         created: &[Acl],
         deleted: &[AclFilter],
     ) -> Result<(), ApiError> {
+        if !created.is_empty() {
+            check_first_acl(image)?;
+        }
         let kind = ResourceKind::Cluster;
         let concerns_cluster = created.iter().any(|acl| acl.kind == kind)
             || deleted.iter().any(|filter| filter.kind.is_none_or(|it| it == kind));
@@ -206,7 +252,7 @@ pub(crate) fn warn_of_gaps(
     match control {
         None if acls > 0 => tracing::warn!(
             acls,
-            "the cluster has ACLs, but this node does not enforce them: set authorizer.class.name"
+            "the cluster has ACLs, but this node does not enforce them: {AUTHORIZER} is empty"
         ),
         Some(control) if !anonymous.is_empty() => {
             let listeners = anonymous.join(",");

@@ -116,8 +116,13 @@ impl Shared {
     /// `round_started_at` is not due.
     pub(super) async fn maintain(&self, round_started_at: Instant) {
         let host = &self.host;
+        // Only an explicit `false` gives up the points of a backup that has ended.
+        let has_point = host.bucket.catalog().is_some_and(|it| it.point.is_some());
+        let keeps_all = has_point && host.settings.omits_backup();
+        let what = "the backup is off, and nothing in the bucket expires";
+        host.stalls().set(BucketTask::Expiry, keeps_all.then(|| what.to_owned()));
         let policy = Policy {
-            retention_ms: host.retention().duration_ms,
+            retention_ms: if keeps_all { i64::MAX } else { host.retention().duration_ms },
             may_merge: host.image.load().metadata_level() >= MetadataLevel::BUCKET_OWNER,
             tiered_logs: &|| host.tiered_logs(),
         };

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use ottla_bridge::{Role, Takeover};
-use ottla_config::{Layer, Settings};
+use ottla_config::{Layer, SettingError, Settings};
 use ottla_log::storage::start::{
     DirLocation, Inventory, MissingLogsPolicy, Plan, StartupSettings, UnknownLogsPolicy, decide,
     inspect, inspect_in_use, summarize_partitions, write_dir_locations,
@@ -22,8 +22,9 @@ use ottla_wire::base::{BrokerId, ProducerId, TopicPartition};
 use uuid::Uuid;
 
 use super::{StartError, takeover};
+use crate::access::missing_authorizer;
 use crate::controller::cluster::{FoundCluster, ProvisionalIds};
-use crate::lifecycle::{Import, known_partitions};
+use crate::lifecycle::{Import, known_partitions, lost_backup_setting};
 use crate::replica::LostDirs;
 use crate::storage::free_space_rules;
 
@@ -149,6 +150,18 @@ pub(super) fn cluster_of_corrupt_metadata<'a>(
     Some((&meta.cluster_id, fault))
 }
 
+/// The settings that must not be used with the metadata on disk.
+pub(super) fn conflicts_with_metadata(
+    settings: &Settings,
+    seen: &Inventory,
+) -> impl Iterator<Item = SettingError> {
+    let conflicts = seen.metadata.iter().flat_map(|MetadataScan { image, .. }| {
+        let drill = super::check_drill(settings).err().filter(|_| image.is_drill());
+        [drill, missing_authorizer(settings, image), lost_backup_setting(settings, image)]
+    });
+    conflicts.flatten()
+}
+
 /// Opens every log directory. An unusable one is skipped and logged as an error, as long as another
 /// is usable.
 ///
@@ -186,8 +199,8 @@ fn open_blocking(
         let joining = JoiningMark::of(&metadata_log_in(&scan.metadata_dir));
         !asked.forms_cluster && joining.is_set(&**disk).map_err(StartError::LogDir)?
     };
-    if scan.metadata.as_ref().is_some_and(|it| it.image.is_drill()) {
-        super::check_drill(settings).map_err(StartError::Setting)?;
+    if let Some(conflict) = conflicts_with_metadata(settings, &scan).next() {
+        return Err(StartError::Setting(conflict));
     }
     if takeover.is_none() {
         takeover::check_without_znodes(settings, &scan)?;

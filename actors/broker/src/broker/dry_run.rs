@@ -1,7 +1,8 @@
-//! Makes the checks of a start, with the start's own functions, and changes nothing. Kafka may
-//! still be running on the log directories.
+//! Makes the checks of a start, with the start's own functions, and changes nothing. Kafka or an
+//! earlier release may still be running on the log directories.
 
 use std::io::ErrorKind;
+use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -10,33 +11,56 @@ use ottla_client::Tcp;
 use ottla_config::Settings;
 use ottla_log::storage::start::{Inventory, decide};
 use ottla_log::storage::{Disk, RealDisk, StorageError};
+use ottla_metadata::{BrokerEndpoint, CONNECT_CONFIGS};
 use ottla_runtime::timeout;
-use ottla_wire::base::host_and_port;
+use ottla_wire::base::{BrokerId, host_and_port};
 use rustix::fs::{Access, access};
 
 use super::startup::Startup;
 use super::{StartError, StartOptions, dirs, listen, newcomer, takeover};
+use crate::protocol::{Listener, how_to_open};
 use crate::zookeeper;
 
 /// How long a dry run may read ZooKeeper.
 const TIMEOUT: Duration = Duration::from_secs(120);
 
 /// Returns what a start with these settings would take over, and the reasons why it would be
-/// refused. Must be called inside a running actix system.
+/// refused or shut out clients. `is_local_by_default` says that nobody has chosen the listener's
+/// host. Must be called inside a running actix system.
 ///
 /// # Errors
 /// The log directories cannot be read.
-pub async fn dry_run(settings: Settings) -> Result<Takeover, StartError> {
+pub async fn dry_run(
+    settings: Settings,
+    is_local_by_default: bool,
+) -> Result<Takeover, StartError> {
     let disk: Arc<dyn Disk> = Arc::new(RealDisk);
     let settings = Arc::new(dirs::with_stored_id(&settings, &*disk).unwrap_or(settings));
     let scan = dirs::scan_in_use(&settings, &disk).await?;
     let (own, options) = (Arc::clone(&settings), StartOptions::default());
     let mut errors = Vec::from_iter(Startup::prepare(own, Arc::clone(&disk), options).await.err());
+    errors.extend(dirs::conflicts_with_metadata(&settings, &scan).map(StartError::Setting));
     errors.extend(listener_errors(&settings, &disk, &scan).await);
     errors.extend(check_writable(&scan).err().map(StartError::LogDir));
     let planned = plan_takeover(&settings, &disk, &scan).await;
     let mut plan = planned.map_err(|error| errors.push(error)).unwrap_or_default();
     plan.refusals.extend(errors.iter().map(ToString::to_string));
+    if is_local_by_default && was_open(&settings, &scan) {
+        plan.refusals.extend(settings.listeners.iter().map(|it| {
+            format!(
+                "listener {} would close to other machines: {}; to close it, set listeners={it}",
+                it.name,
+                how_to_open(it.port)
+            )
+        }));
+    }
+    let connectors = scan.metadata.as_ref().and_then(|it| it.image.topic(CONNECT_CONFIGS));
+    let mut partitions = scan.dirs.iter().flat_map(|dir| dir.partitions.keys());
+    if connectors.is_some() && !partitions.any(|it| &*it.topic == CONNECT_CONFIGS) {
+        plan.warnings.push(format!(
+            "the connectors are checked only on a broker with a replica of {CONNECT_CONFIGS}"
+        ));
+    }
     let crashed = scan.dirs.iter().filter(|dir| !dir.was_closed && !dir.partitions.is_empty());
     for dir in crashed.filter(|_| plan.role != Role::Unused) {
         let dir = dir.path.display();
@@ -46,6 +70,21 @@ pub async fn dry_run(settings: Settings) -> Result<Takeover, StartError> {
         ));
     }
     Ok(plan)
+}
+
+/// Whether other machines may have reached the broker that last used the log directories.
+fn was_open(settings: &Settings, scan: &Inventory) -> bool {
+    let image = scan.metadata.as_ref().map(|it| &it.image);
+    let Some(last_run) = image.and_then(|it| it.broker(BrokerId(settings.node_id))) else {
+        // Kafka with ZooKeeper has no metadata here.
+        return scan.dirs.iter().any(|dir| !dir.partitions.is_empty());
+    };
+    // An engine without listeners registers port 0.
+    let is_local = |it: &BrokerEndpoint| {
+        it.port == 0 || it.host.parse().is_ok_and(|ip: IpAddr| ip.is_loopback())
+    };
+    !last_run.features.iter().any(|(name, ..)| name == Listener::ALL_LOCAL)
+        && !last_run.endpoints.iter().all(is_local)
 }
 
 /// The listeners that cannot be bound, except for ports that the running broker will release.

@@ -173,9 +173,8 @@ fn advice(listener: &str, error: &io::Error) -> String {
                 ("listeners", _) => {
                     "another with --port, or in listeners if that is set".to_owned()
                 }
-                // An address without its host and scheme would open the API to other machines.
-                (key @ "ottla.http.listener", _) => format!("another port in {key}"),
-                (key, _) => format!("another with --override {key}=:PORT"),
+                // An example without the host would open the port to other machines.
+                (key, _) => format!("another port in {key}"),
             };
             format!("the port is in use; stop the process that uses it, or choose {another}")
         }

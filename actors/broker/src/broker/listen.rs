@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use ottla_config::{Layer, Listener as Configured, QuorumSettings, SettingError, Settings};
 use ottla_metadata::{ConfigResource, MetadataImage};
+use ottla_runtime::listen_on_loopback;
 use ottla_wire::base::BrokerId;
 
 use super::StartError;
@@ -19,7 +20,7 @@ const METRICS_KEY: &str = "ottla.metrics.listener";
 /// The timeout for resolving this machine's host name.
 const RESOLVE_TIMEOUT: Duration = Duration::from_millis(500);
 
-/// The listener sockets and their descriptions, in the same order.
+/// The listener sockets and their descriptions, in the same order. A listener may have several.
 #[derive(Default)]
 pub(super) struct Bound {
     pub(super) sockets: Vec<TcpListener>,
@@ -62,7 +63,9 @@ pub(super) fn without_removed(
         let mut items = stored.split(',').filter_map(|item| item.split_once("://"));
         items.any(|(name, _)| name.trim().eq_ignore_ascii_case(&listener.name))
     };
-    for listener in bound.listeners.iter().filter(|it| !is_kept(it)) {
+    let mut removed = Vec::from_iter(bound.listeners.iter().filter(|it| !is_kept(it)));
+    removed.dedup();
+    for listener in removed {
         tracing::warn!(
             "listener {} stays closed, because the dynamic setting listeners lacks it; to open it, \
              start with --override listeners=... and delete that setting",
@@ -79,7 +82,7 @@ pub(super) fn without_removed(
 pub(super) async fn probe(settings: &Settings) -> Vec<StartError> {
     let mut errors = Vec::new();
     for listener in &settings.listeners {
-        errors.extend(bind_one(listener, &socket_options(settings, true)).await.err());
+        errors.extend(bind_listener(listener, &socket_options(settings, true)).await.err());
     }
     errors
 }
@@ -151,12 +154,13 @@ async fn open(
     let options = socket_options(settings, for_clients);
     let (mut sockets, mut listeners) = (Vec::new(), Vec::new());
     for configured in all {
-        let socket = bind_one(configured, &options).await;
-        let socket =
-            socket.map_err(|error| explain_metrics_conflict(error, configured, settings))?;
-        let address = socket.local_addr().map_err(|source| failed(configured, source))?;
-        listeners.push(Arc::new(describe(configured, address, settings, host_name()).await));
-        sockets.push(socket);
+        let own = bind_listener(configured, &options).await;
+        let own = own.map_err(|error| explain_metrics_conflict(error, configured, settings))?;
+        let Some(first) = own.first() else { continue };
+        let address = first.local_addr().map_err(|source| failed(configured, source))?;
+        let listener = Arc::new(describe(configured, address, settings, host_name()).await);
+        listeners.extend(std::iter::repeat_n(listener, own.len()));
+        sockets.extend(own);
     }
     Ok(Bound { sockets, listeners })
 }
@@ -244,6 +248,18 @@ fn socket_options(settings: &Settings, for_clients: bool) -> SocketOptions {
         backlog: settings.socket_listen_backlog_size,
         resets_unserved: for_clients,
     }
+}
+
+/// Binds the sockets of a Kafka listener. Its clients may resolve `localhost` to either address.
+async fn bind_listener(
+    configured: &Configured,
+    options: &SocketOptions,
+) -> Result<Vec<TcpListener>, StartError> {
+    if configured.host != Configured::LOCALHOST {
+        return Ok(vec![bind_one(configured, options).await?]);
+    }
+    listen_on_loopback(configured.port, &|address| bind(address, options))
+        .map_err(|source| failed(configured, source))
 }
 
 async fn bind_one(

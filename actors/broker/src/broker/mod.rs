@@ -101,6 +101,7 @@ impl Broker {
         options: StartOptions,
     ) -> LocalBoxFuture<'static, Result<Self, StartError>> {
         Box::pin(async move {
+            settings.check_spelling().map_err(|it| StartError::Setting(it.error))?;
             let mut startup = Box::pin(Startup::prepare(settings, disk, options)).await?;
             Box::pin(startup.generate_id()).await?;
             loop {

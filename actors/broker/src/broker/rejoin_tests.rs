@@ -131,7 +131,8 @@ async fn a_corrupt_metadata_log_is_copied_again_and_the_logs_stay() {
     // This is in the records of the first entry.
     bytes[70] ^= 1;
     std::fs::write(&path, bytes).unwrap();
-    let plan = dry_run(settings_in_cluster(&[], "2", &site.address, &site.dir)).await.unwrap();
+    let plan =
+        dry_run(settings_in_cluster(&[], "2", &site.address, &site.dir), false).await.unwrap();
     assert!(plan.refusals.is_empty(), "{:?}", plan.refusals);
     assert!(plan.warnings.iter().any(|it| it.contains("a controller that has a copy")));
     assert_eq!(site.log_end_after_restart().await, Offset(3));

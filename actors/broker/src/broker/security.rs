@@ -123,5 +123,5 @@ fn is_open(listener: &Listener, tls: &Tls) -> bool {
         }
         SecurityProtocol::SaslPlaintext | SecurityProtocol::SaslSsl => true,
     };
-    !authenticates && !listener.bound.ip().to_canonical().is_loopback()
+    !authenticates && !listener.is_local()
 }

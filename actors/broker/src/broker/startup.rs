@@ -304,7 +304,7 @@ impl Startup {
             metrics.watch(&node);
         }
         let mut listeners = clients.as_ref().map_or_else(Vec::new, |it| it.listeners.clone());
-        // A listener that is bound to two ports is advertised once.
+        // A listener that has several sockets is advertised once.
         listeners.dedup_by(|spare, first| spare.name == first.name);
         // This is the only place that sets the listeners, so it cannot fail.
         drop(node.listeners.set(listeners));
@@ -438,7 +438,7 @@ fn start_error(node: &Node, error: ControllerError) -> StartError {
             (error::key_of_id(&node.settings).to_owned(), node.broker_id.to_string());
         return StartError::Setting(SettingError::Conflict { key, value, reason });
     }
-    if let Some(missing) = lifecycle::missing_bucket_setting(node) {
+    if let Some(missing) = lifecycle::missing_setting(node) {
         return StartError::Setting(missing);
     }
     let mut dirs = node.storage.dirs().iter();

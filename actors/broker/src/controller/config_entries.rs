@@ -117,7 +117,7 @@ fn broker_layers(settings: &Settings, name: &str, sensitive: bool) -> Vec<Synony
     ];
     let at = |wanted: i8, name: &str| -> Option<String> {
         if wanted == source::DEFAULT {
-            return ottla_config::broker(name).and_then(|it| it.default).map(str::to_owned);
+            return settings.values().default_of(name).map(str::to_owned);
         }
         let chain = settings.values().chain(name);
         let found = chain.into_iter().find(|(_, layer)| source_of(*layer) == wanted);
@@ -133,7 +133,7 @@ fn broker_layers(settings: &Settings, name: &str, sensitive: bool) -> Vec<Synony
     layers
         .map(|(source, name, value)| Synonym {
             name: name.to_owned(),
-            value: (!sensitive).then_some(value),
+            value: (!sensitive).then(|| ottla_config::without_credentials(&value).into_owned()),
             source,
         })
         .skip_while(|layer| layer.name != name)
@@ -248,7 +248,7 @@ fn broker_entry(settings: &Settings, name: &str) -> Entry {
     // A stored `listeners` keeps the listeners that it lacks closed, also if it is invalid.
     let closing =
         settings.values().inactive(name, Layer::DynamicBroker).filter(|_| name == "listeners");
-    let text = closing.or(text).map(str::to_owned);
+    let text = closing.or(text).map(|it| ottla_config::without_credentials(it).into_owned());
     let layers = broker_layers(settings, name, definition.sensitive());
     Entry { name: name.to_owned(), ..entry(definition, text, definition.refuses_updates(), layers) }
 }

@@ -6,12 +6,14 @@ use std::time::Duration;
 use actix::prelude::*;
 use arc_swap::ArcSwap;
 use ottla_cluster::lifecycle::{Output, State};
+use ottla_config::Settings;
 use ottla_metadata::MetadataImage;
 use ottla_runtime::{
     Child, ExitNotice, FatalError, LastResort, Supervisor, monotonic_ms, run_interval, run_later,
 };
 use ottla_wire::base::BrokerId;
 
+use crate::access::missing_authorizer;
 use crate::controller::CONTROL_CORE;
 use crate::controller::cluster::Cluster;
 use crate::partition::Partitions;
@@ -26,6 +28,7 @@ const VERIFY_INTERVAL: Duration = Duration::from_secs(10);
 #[derive(Clone)]
 pub(super) struct LifecycleHandles {
     pub(super) node_id: BrokerId,
+    pub(super) settings: Arc<Settings>,
     pub(super) cluster: Arc<Cluster>,
     pub(super) image: Arc<ArcSwap<MetadataImage>>,
     pub(super) partitions: Arc<Partitions>,
@@ -43,7 +46,8 @@ pub(super) fn start(handles: LifecycleHandles, supervisor: &Supervisor) {
     supervisor.start(Child::new("lifecycle", CONTROL_CORE, LastResort::StopBroker, factory));
 }
 
-/// The actor that keeps the metadata lease and ends a process that another has replaced.
+/// The actor that keeps the metadata lease, and ends a process that another has replaced or that
+/// does not enforce the cluster's ACLs.
 ///
 /// Runs on the control core under the supervisor, takes no messages and never blocks. The state
 /// machine survives a panic, and the restarted actor tells the partitions the state of the lease
@@ -60,7 +64,7 @@ struct LifecycleActor {
 
 impl LifecycleActor {
     fn tick(&mut self, ctx: &mut Context<Self>) {
-        let LifecycleHandles { cluster, image, .. } = &self.handles;
+        let LifecycleHandles { settings, cluster, image, fatal_error, .. } = &self.handles;
         cluster.renew_lease();
         let mut out = Vec::new();
         let state = cluster.status.update(|machine| {
@@ -73,6 +77,11 @@ impl LifecycleActor {
                 cluster.bootstrap.progress.set(&reason);
             }
             return;
+        }
+        // The first ACL is refused while this node runs, but not by a broker that has yet to learn
+        // of it, or runs an earlier release.
+        if let Some(error) = missing_authorizer(settings, &image.load()) {
+            fatal_error.report(&error.to_string());
         }
         self.log_election();
         if !std::mem::replace(&mut self.is_verifying, true) {

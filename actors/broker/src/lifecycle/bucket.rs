@@ -2,7 +2,8 @@
 //! of its own last run.
 
 use ottla_config::{SettingError, Settings};
-use ottla_metadata::BucketUse;
+use ottla_metadata::{BucketUse, MetadataImage};
+use ottla_wire::base::BrokerId;
 
 use crate::node::Node;
 
@@ -18,9 +19,26 @@ pub(super) fn configured_use(settings: &Settings) -> BucketUse {
     }
 }
 
+/// Why a broker that was backed up in its last run must not use the bucket without a backup.
+pub(crate) fn lost_backup_setting(
+    settings: &Settings,
+    on_disk: &MetadataImage,
+) -> Option<SettingError> {
+    let last_run = on_disk.broker(BrokerId(settings.node_id)).filter(|it| it.has_broker_role())?;
+    let is_lost = settings.omits_backup() && last_run.bucket_use() == Some(BucketUse::Backup);
+    is_lost.then(|| SettingError::Conflict {
+        key: BACKUP.to_owned(),
+        value: "(not set)".to_owned(),
+        reason: format!(
+            "this broker had a backup in its last run: set {BACKUP}=true to continue it, or \
+             {BACKUP}=false to end it and let all its restore points expire"
+        ),
+    })
+}
+
 /// Why a broker without data must not join its cluster: it would stop the backup, or be unable to
 /// read tiered records. It cannot take the cluster's settings, because it lacks the store's keys.
-pub(crate) fn missing_bucket_setting(node: &Node) -> Option<SettingError> {
+pub(super) fn missing_bucket_setting(node: &Node) -> Option<SettingError> {
     let image = node.image.load();
     let is_new = node.lost_dirs.is_fresh_start || image.broker(node.broker_id).is_none();
     let joins =

@@ -12,5 +12,6 @@ mod registration;
 mod start;
 mod take_in;
 
-pub(crate) use bucket::missing_bucket_setting;
+pub(crate) use bucket::lost_backup_setting;
+pub(crate) use registration::missing_setting;
 pub(crate) use start::{ClusterAccess, Import, join_cluster, start};

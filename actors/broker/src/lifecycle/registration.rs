@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ottla_cluster::timing::session_feature;
-use ottla_config::SecurityProtocol;
+use ottla_config::{SecurityProtocol, SettingError};
 use ottla_metadata::{
     BrokerEndpoint, BucketUse, DiskPressure, LossReport, MetadataImage, RegisterBrokerRecord,
 };
@@ -12,9 +12,11 @@ use ottla_runtime::{blocking, timeout};
 use uuid::Uuid;
 
 use super::{bucket, known_partitions, loss};
+use crate::access::{authorizer_feature, missing_authorizer};
 use crate::controller::ControllerError;
 use crate::login::groups_claim;
 use crate::node::Node;
+use crate::protocol::Listener;
 
 /// How long a merge may delay the start. It goes on afterwards, with its partition offline.
 const MAX_MERGE_WAIT: Duration = Duration::from_secs(10);
@@ -31,7 +33,7 @@ pub(super) async fn register(node: &Node) -> Result<(), ControllerError> {
     }
     // The logs are judged against all committed metadata, which this also opens.
     node.controller.await_catch_up().await;
-    if bucket::missing_bucket_setting(node).is_some() {
+    if missing_setting(node).is_some() {
         return Err(ControllerError::Unavailable);
     }
     let last_run = LastRun::of(node, &node.image.load());
@@ -43,6 +45,13 @@ pub(super) async fn register(node: &Node) -> Result<(), ControllerError> {
     record_incarnation(node).await;
     finish_takeover(node).await;
     Ok(())
+}
+
+/// A setting that the cluster's current metadata calls for, and without which the node must not
+/// register.
+pub(crate) fn missing_setting(node: &Node) -> Option<SettingError> {
+    missing_authorizer(&node.settings, &node.image.load())
+        .or_else(|| bucket::missing_bucket_setting(node))
 }
 
 /// What the node's previous registration shows.
@@ -148,6 +157,12 @@ fn registration(node: &Node, last_run: LastRun) -> RegisterBrokerRecord {
     }
     features.extend(ottla_balancer::Config::features(&node.settings));
     features.extend(groups_claim::feature(&node.settings));
+    if node.controller.cluster().is_some() {
+        features.extend(authorizer_feature(&node.settings));
+    }
+    if listeners.iter().all(|it| it.is_local()) {
+        features.push((Listener::ALL_LOCAL.to_owned(), 1, 1));
+    }
     let mut record = RegisterBrokerRecord {
         broker_id: node.broker_id,
         incarnation_id: node.incarnation_id,

@@ -281,6 +281,7 @@ pub(crate) fn join_cluster(node: &Node, access: ClusterAccess) {
     node.controller.join(Arc::clone(&cluster));
     let handles = LifecycleHandles {
         node_id: node.broker_id,
+        settings: Arc::clone(&node.settings),
         cluster,
         image: Arc::clone(&node.image),
         partitions: Arc::clone(&node.partitions),

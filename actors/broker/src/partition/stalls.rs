@@ -18,6 +18,8 @@ pub(crate) enum BucketTask {
     Repair,
     /// Checkpoints, merging, repacking and deletion.
     Maintenance,
+    /// Letting the restore points of a backup that has ended expire.
+    Expiry,
     /// Repacking in time.
     Erasure,
     /// Dating restore points and checkpoints.
@@ -35,6 +37,10 @@ impl BucketTask {
             }
             Self::Maintenance => {
                 "check the store, and that the brokers may get, put, list and delete objects"
+            }
+            Self::Expiry => {
+                "on every broker, set ottla.backup.enable to true, or to false to let all restore \
+                 points expire"
             }
             Self::Erasure => "check the bandwidth to the store, or raise ottla.backup.interval.ms",
             Self::Clock => {

@@ -20,3 +20,19 @@ pub struct Listener {
     /// The maximum concurrent connections (`listener.name.<name>.max.connections`).
     pub max_connections: usize,
 }
+
+impl Listener {
+    /// The feature by which a node registers that its client listeners are all on loopback.
+    pub(crate) const ALL_LOCAL: &str = "ottla.listens.locally";
+
+    /// Whether only this machine can connect.
+    pub(crate) fn is_local(&self) -> bool {
+        self.bound.ip().to_canonical().is_loopback()
+    }
+}
+
+/// Says how to let other machines connect to a broker that listens on loopback by default.
+#[must_use]
+pub fn how_to_open(port: u16) -> String {
+    format!("for other machines, set listeners=PLAINTEXT://:{port}")
+}

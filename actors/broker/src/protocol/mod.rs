@@ -57,7 +57,7 @@ pub(crate) use first_batches::FirstBatchKey;
 pub(crate) use host::{ConnectionHandles, ConnectionHost, ConnectionRules};
 pub(crate) use hosts::Hosts;
 pub(crate) use info::{ClientSoftware, ConnectionId, ConnectionInfo, EmbeddedClient};
-pub use listener::{Listener, SecurityProtocol};
+pub use listener::{Listener, SecurityProtocol, how_to_open};
 pub(crate) use outbox::{ReplySlot, Segment};
 pub(crate) use overrides::{OVERRIDES, resolve_overrides};
 pub(crate) use quotas::ConnectionQuotas;

@@ -15,7 +15,7 @@ use tokio::net::TcpListener;
 use super::Shared;
 use super::connection::Connection;
 
-/// The limit on connections from all addresses together.
+/// The limit on a socket's connections from all addresses together.
 const MAX_CONNECTIONS: usize = 20_000;
 /// The pause after a failure to accept, which usually means that file descriptors have run out.
 const BACKOFF: Duration = Duration::from_millis(100);

@@ -11,7 +11,8 @@ use std::sync::Arc;
 
 use ottla_log::storage::Disk;
 use ottla_runtime::{
-    Child, Cores, ExitReason, LastResort, Registry, RestartPolicy, Supervisor, listen_on, watch,
+    Child, Cores, ExitReason, LastResort, Registry, RestartPolicy, Supervisor, listen_on,
+    listen_on_loopback, watch,
 };
 use parking_lot::Mutex;
 use tokio::sync::Semaphore;
@@ -75,8 +76,11 @@ impl Server {
         let opened = Store::open(disk, &config.data_dir, &config.data_log_dir);
         let mut store = opened.map_err(StartError::Store)?;
         let loaded = Mutex::new(Some(store.load().map_err(StartError::Store)?));
-        let listening = listen(&config).and_then(|it| Ok((it.local_addr()?, it)));
-        let (address, listener) = listening.map_err(|it| StartError::Listen(config.port, it))?;
+        let listening = listen(&config).and_then(|all| {
+            let first = all.first().ok_or(io::ErrorKind::AddrNotAvailable)?;
+            Ok((first.local_addr()?, all))
+        });
+        let (address, listeners) = listening.map_err(|it| StartError::Listen(config.port, it))?;
         config.port = address.port();
         let cores = Arc::new(Cores::start(1, false).map_err(StartError::Thread)?);
         let supervisor = Supervisor::new(cores, RestartPolicy::default());
@@ -95,13 +99,15 @@ impl Server {
             ServerActor::new(Arc::clone(&owner), loaded.lock().take(), exit_notice)
         });
         supervisor.start(server.publish(move |route| published.server.publish((), route)));
-        let listener = Arc::new(listener);
-        supervisor.start(Child::new(
-            "zookeeper acceptor",
-            0,
-            LastResort::KeepTrying,
-            move |_, it| Acceptor::new(Arc::clone(&shared), Arc::clone(&listener), it),
-        ));
+        for listener in listeners.into_iter().map(Arc::new) {
+            let shared = Arc::clone(&shared);
+            supervisor.start(Child::new(
+                "zookeeper acceptor",
+                0,
+                LastResort::KeepTrying,
+                move |_, it| Acceptor::new(Arc::clone(&shared), Arc::clone(&listener), it),
+            ));
+        }
         Ok(Self { address, supervisor, failure: failed })
     }
 
@@ -124,16 +130,17 @@ impl Server {
     }
 }
 
-fn listen(config: &Config) -> io::Result<TcpListener> {
-    let listener = match &config.host {
-        Some(host) => listen_on((host.as_str(), config.port))?,
+fn listen(config: &Config) -> io::Result<Vec<TcpListener>> {
+    let listeners = match &config.host {
+        Some(host) => vec![listen_on((host.as_str(), config.port))?],
+        None if config.is_local_by_default() => listen_on_loopback(config.port, &listen_on)?,
         None => match listen_on((Ipv6Addr::UNSPECIFIED, config.port)) {
             Err(error) if error.kind() != io::ErrorKind::AddrInUse => {
-                listen_on((Ipv4Addr::UNSPECIFIED, config.port))?
+                vec![listen_on((Ipv4Addr::UNSPECIFIED, config.port))?]
             }
-            dual_stack => dual_stack?,
+            dual_stack => vec![dual_stack?],
         },
     };
-    listener.set_nonblocking(true)?;
-    Ok(listener)
+    listeners.iter().try_for_each(|it| it.set_nonblocking(true))?;
+    Ok(listeners)
 }

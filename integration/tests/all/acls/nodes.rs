@@ -1,7 +1,7 @@
 //! Tests of who counts as a node of a cluster that has an authorizer.
 
 use kafka_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
-use kafka_protocol::messages::{EnvelopeRequest, FetchRequest, MetadataRequest};
+use kafka_protocol::messages::{CreateAclsRequest, EnvelopeRequest, FetchRequest, MetadataRequest};
 use ottla_config::AuthorizerSettings;
 use ottla_integration::cluster::OttlaCluster;
 use ottla_integration::ottla::OttlaOptions;
@@ -162,4 +162,30 @@ fn assert_stranger_is_no_node(cluster: &mut OttlaCluster) {
         let listed = client.call(12, &MetadataRequest::default().with_topics(None)).unwrap();
         assert_eq!(listed.topics, [], "{client_id}");
     }
+}
+
+#[test]
+#[ignore = "gate"]
+fn no_node_runs_with_acls_unless_it_has_a_setting_for_the_authorizer() {
+    const CLASS: &str = "authorizer.class.name";
+    let (anonymous, dir) = ("User:ANONYMOUS", tempfile::tempdir().unwrap());
+    let mut cluster = OttlaCluster::start_single(&with_authorizer().set("super.users", anonymous));
+    cluster.join(&OttlaOptions::default(), false);
+    let mut admin = RawClient::connect(cluster.node(1).port()).unwrap();
+    let acls = vec![creation("Read Topic t", "127.0.0.9")];
+    let response = admin.call(3, &CreateAclsRequest::default().with_creations(acls.clone()));
+    let message = response.unwrap().results[0].error_message.clone().unwrap_or_default();
+    assert!(message.contains("node 2 would not enforce ACLs"), "{message}");
+
+    cluster.node(2).stop();
+    create(&mut admin, acls);
+    let options = cluster.node(2).options().clone().data_dir(cluster.node(2).data_dir());
+    // The first start learns of the ACL from the cluster, and the second has it on its disk.
+    for _ in 0..2 {
+        let mut refused = options.spawn(dir.path());
+        assert!(!refused.wait_for_exit(WAIT).success());
+        assert!(refused.output().contains("the cluster has ACLs"), "{}", refused.output());
+    }
+    cluster.node(2).set(CLASS, "");
+    cluster.start_again(&[2]);
 }

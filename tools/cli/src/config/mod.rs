@@ -6,7 +6,9 @@ mod reset;
 
 use std::io::{self, IsTerminal};
 
-use ottla_config::{Definition, Kind, Layer, Settings, Standing, definition_of, definitions};
+use ottla_config::{
+    Definition, Kind, Layer, Settings, Standing, definition_of, definitions, shown_value,
+};
 
 use crate::failure::Failure;
 use crate::output::print;
@@ -52,6 +54,7 @@ struct Row {
 /// Prints the effective settings.
 pub(crate) fn run(arguments: &Arguments) -> Result<(), Failure> {
     let loaded = arguments.settings.load()?;
+    loaded.settings.check_spelling().map_err(Failure::Settings)?;
     for notice in &loaded.notices {
         eprintln!("{notice}");
     }
@@ -86,9 +89,7 @@ fn rows(settings: &Settings) -> Vec<Row> {
 
 fn row(settings: &Settings, key: &str) -> Row {
     let definition = definition_of(key).map(|(_, definition)| definition);
-    let hidden = definition.is_none_or(Definition::sensitive);
-    let value =
-        settings.get(key).map(|text| if hidden { "[hidden]".to_owned() } else { text.to_owned() });
+    let value = settings.get(key).map(|text| shown_value(key, text).into_owned());
     Row { key: key.to_owned(), value, layer: settings.layer(key), definition }
 }
 

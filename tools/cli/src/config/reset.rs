@@ -7,7 +7,7 @@
 use std::sync::Arc;
 
 use ottla_broker::broker::{Broker, StartOptions};
-use ottla_config::Settings;
+use ottla_config::{Settings, shown_value};
 use ottla_log::storage::RealDisk;
 use ottla_metadata::{
     ConfigAlteration, ConfigOperation, ConfigResource, ResourceAlteration, ResourceType,
@@ -50,7 +50,7 @@ async fn remove_overrides(broker: &Broker, keys: &[String]) -> Result<String, Fa
         let changed = image.config(&resource).cloned().unwrap_or_default();
         let back: Vec<_> = keys.iter().filter(|key| changed.contains_key(*key)).collect();
         for key in &back {
-            said += &format!("{key}: was {} for {whom}\n", shown(key, &changed[*key]));
+            said += &format!("{key}: was {} for {whom}\n", shown_value(key, &changed[*key]));
         }
         if !back.is_empty() {
             let reset = |key: &&String| ((*key).clone(), ConfigOperation::Delete);
@@ -71,14 +71,8 @@ async fn remove_overrides(broker: &Broker, keys: &[String]) -> Result<String, Fa
     }
     let settings = node.dynamic.load();
     for key in keys {
-        let value = settings.get(key).map_or("null", |text| shown(key, text));
+        let value = settings.get(key).map_or("null".into(), |text| shown_value(key, text));
         said += &format!("{key}={value}\t({})\n", settings.layer(key).name());
     }
     Ok(said)
-}
-
-/// Returns the value, or a placeholder if it is sensitive.
-fn shown<'a>(key: &str, text: &'a str) -> &'a str {
-    let known = ottla_config::definition_of(key);
-    if known.is_none_or(|(_, definition)| definition.sensitive()) { "[hidden]" } else { text }
 }

@@ -45,6 +45,7 @@ pub(super) fn run(overrides: &[String], port: Option<u16>) -> Result<(), Failure
     let parent = parent_id();
     let path = ScratchDir::unused_path();
     let Loaded { settings, notices } = load(overrides, port, &path)?;
+    settings.check_spelling().map_err(Failure::Settings)?;
     logging::start_on_stderr(&settings)?;
     log_notices(&notices);
     let what = format!("the temporary directory {}", path.display());

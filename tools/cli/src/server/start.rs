@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use ottla_broker::broker::StartError;
-use ottla_broker::protocol::Listener;
+use ottla_broker::protocol::{Listener, how_to_open};
 use ottla_config::{LoadError, Loaded, Notice, SettingError, Settings, Voter, is_ottla_image};
 use ottla_log::storage::StorageError;
 use ottla_tools::kit::listed;
@@ -42,8 +42,8 @@ pub(crate) struct Arguments {
     /// addresses as JSON, ignores KAFKA_* and OTTLA_* variables, and ends with its parent process
     #[arg(long, conflicts_with_all = ["file", "data", "port_file", "dry_run"])]
     ephemeral: bool,
-    /// Only make the checks of a start, and say what it would take over from Kafka; exit code 1 if
-    /// it would be refused
+    /// Only make the checks of a start, also beside a running broker, and say what it would take
+    /// over from Kafka; fails if the start or a connector would be refused, or a listener closed
     #[arg(long)]
     pub(crate) dry_run: bool,
     /// The log file directory of a background broker, unless the settings name one
@@ -105,8 +105,16 @@ impl Arguments {
             let error = SettingError::Conflict { key: key.to_owned(), value, reason };
             return Err(Failure::Settings(LoadError { place: Some(place), ..error.into() }));
         }
-        settings.set("listeners", &format!("PLAINTEXT://:{port}"));
+        let host = if loaded.settings.is_local_by_default() { HERE } else { "" };
+        settings.set("listeners", &format!("PLAINTEXT://{host}:{port}"));
         load(&settings, self.port)
+    }
+
+    /// Whether the broker listens on loopback because neither `settings` nor `--port`, which is
+    /// among them, has chosen a host.
+    pub(super) fn is_local_by_default(&self, settings: &Settings) -> bool {
+        settings.is_local_by_default()
+            || self.port.is_some() && settings.listeners.iter().all(|it| it.host == HERE)
     }
 
     /// Returns the command-line option (`--port` or `--data`) that set this key, if any. `port` is
@@ -153,6 +161,7 @@ pub(crate) fn run(arguments: &Arguments, begun: Instant) -> Result<(), Failure> 
         return ephemeral::run(arguments.settings.overrides(), arguments.port);
     }
     let Loaded { settings, notices } = arguments.load(&ProcessEnv::current())?;
+    settings.check_spelling().map_err(Failure::Settings)?;
     logging::start(&settings, arguments.beside.clone())?;
     log_notices(&notices);
     actix::System::new().block_on(serve(settings, arguments, begun))
@@ -179,7 +188,7 @@ async fn serve(settings: Settings, arguments: &Arguments, begun: Instant) -> Res
     let data = listed(&here::directories(&settings));
     let is_new = !settings.log_dirs.iter().any(|dir| dir.join("meta.properties").exists());
     let is_relative = settings.log_dirs.iter().any(|dir| dir.is_relative());
-    let unnamed = unadvertised(&settings);
+    let (unnamed, is_local) = (unadvertised(&settings), arguments.is_local_by_default(&settings));
     let mut starting = (Library::get().start_engine)(settings.clone());
     let engine = tokio::select! {
         started = &mut starting => started.map_err(|error| {
@@ -216,7 +225,7 @@ async fn serve(settings: Settings, arguments: &Arguments, begun: Instant) -> Res
         Err(error) => tracing::debug!(%error, "cannot count the topics"),
     }
     let listeners = engine.listeners().iter();
-    let addresses: Vec<_> = listeners.map(|one| address(one, &unnamed)).collect();
+    let addresses: Vec<_> = listeners.map(|one| address(one, &unnamed, is_local)).collect();
     let addresses = match addresses.is_empty() {
         true => "controllers only".to_owned(),
         false => addresses.join(", "),
@@ -267,11 +276,12 @@ fn unadvertised(settings: &Settings) -> BTreeSet<String> {
 }
 
 /// Formats a listener's advertised and bound addresses.
-fn address(listener: &Listener, unnamed: &BTreeSet<String>) -> String {
+fn address(listener: &Listener, unnamed: &BTreeSet<String>, is_local_by_default: bool) -> String {
     let (name, port) = (&listener.name, listener.advertised_port);
     let told = host_and_port(listener);
     let bound = match listener.bound.ip().is_unspecified() {
         true => format!("*:{}", listener.bound.port()),
+        false if is_local_by_default => format!("{}; {}", listener.bound, how_to_open(port)),
         false => listener.bound.to_string(),
     };
     // Show `localhost` for a listener without an advertised host only if it is bound to an IPv6
@@ -288,7 +298,7 @@ fn address(listener: &Listener, unnamed: &BTreeSet<String>) -> String {
 }
 
 /// The host advertised to local clients if no advertised host is set.
-const HERE: &str = "localhost";
+const HERE: &str = ottla_config::Listener::LOCALHOST;
 
 /// Returns the advertised address, ready for clients to use.
 pub(super) fn host_and_port(listener: &Listener) -> String {

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use ottla_config::{Settings, line_of, read_properties, system_properties};
+use ottla_config::{Settings, is_ottla_image, line_of, read_properties, system_properties};
 use ottla_log::storage::RealDisk;
 use ottla_tools::kit::{Action, Kind, Out, ParsedArgs, Spec, Stop, Tool};
 use ottla_zookeeper::{Config, Server};
@@ -83,6 +83,8 @@ fn load(file: &Path) -> Result<Config, Stop> {
         failed(format!("{}{line}: {error}", file.display()))
     })?;
     let variables = ProcessEnv::current().environment;
+    // A published port does not reach a container's loopback interface.
+    config.is_open_by_default |= is_ottla_image(&variables);
     for (name, property) in system_properties(&variables) {
         let applied = config.set_system_property(name, property.value);
         applied.map_err(|error| failed(format!("{}: -Dzookeeper.{error}", property.variable)))?;
@@ -94,9 +96,15 @@ async fn serve(config: Config, port_file: Option<PathBuf>, begun: Instant) -> Re
     let mut signals = Signals::new().map_err(failed)?;
     crate::os::announce(&[]);
     let data = config.data_dir.display().to_string();
+    let advice = match config.is_local_by_default() {
+        true => " (for other machines, set clientPortAddress=0.0.0.0)",
+        false => "",
+    };
     let mut server = Server::start(config, Arc::new(RealDisk)).map_err(failed)?;
     let (address, ms) = (server.address(), begun.elapsed().as_millis());
-    tracing::info!("ZooKeeper server listens on {address}, data in {data}, ready in {ms} ms");
+    tracing::info!(
+        "ZooKeeper server listens on {address}{advice}, data in {data}, ready in {ms} ms"
+    );
     if let Some(path) = &port_file {
         write_port_file(path, &format!("ZOOKEEPER {address}\n")).map_err(failed)?;
     }

@@ -62,13 +62,15 @@ pub(crate) fn run(arguments: &Arguments) -> Result<(), Failure> {
     let sources = arguments.settings.with_data(arguments.data.as_deref());
     let loaded = sources.load()?;
     // A misspelt key could turn a restore into a drill, or a drill into a restore.
+    loaded.settings.check_spelling().map_err(Failure::Settings)?;
     for notice in loaded.notices.iter().filter(|notice| notice.not_needed().is_none()) {
         eprintln!("warning: {notice}");
     }
     let settings = Arc::new(loaded.settings);
     let node_id = settings.node_id;
     let directories = directories(&settings);
-    let warnings = start_warnings(&sources, &settings);
+    let mut warnings = start_warnings(&sources, &settings);
+    let omits_authorizer = settings.omits_authorizer();
     let outcome = block_on(async {
         let bucket = Bucket::open(&arguments.url, Some(&settings)).map_err(failed)?;
         bucket.set_retry_policy(RetryPolicy::Patient);
@@ -87,6 +89,13 @@ pub(crate) fn run(arguments: &Arguments) -> Result<(), Failure> {
         }
     };
     let RestoredAccess { users, acls, changes } = &summary.access;
+    if omits_authorizer && !acls.is_empty() {
+        let key = "authorizer.class.name";
+        warnings.push(format!(
+            "the data has ACLs, so a start needs {key}; with --override {key}= every client has \
+             full access"
+        ));
+    }
     let document = json!({
         "point": point_json(reported(&summary.point)),
         "cluster_id": summary.cluster_id,

@@ -4,7 +4,7 @@ use std::iter;
 
 use ottla_broker::broker::{read_tls, with_stored_id};
 use ottla_broker::login::Logins;
-use ottla_config::{Loaded, Notice, Settings};
+use ottla_config::{LoadError, Loaded, Notice, Settings};
 use ottla_inspect::doctor::{Replication, Section};
 use ottla_log::storage::RealDisk;
 use ottla_log::storage::check::Severity;
@@ -21,10 +21,7 @@ pub(super) fn check(loaded: Result<Loaded, Failure>) -> (Section, Option<Setting
             section.summary = "invalid".to_owned();
             match failure {
                 Failure::Settings(error) => {
-                    for fault in iter::once(&error).chain(&error.beside.more) {
-                        let place = fault.place.as_deref().unwrap_or("settings");
-                        section.add(Severity::Error, place, fault.error.to_string(), "");
-                    }
+                    refuse(&error, &mut section);
                     note(&error.beside.notices, &mut section);
                 }
                 other => section.add(Severity::Error, "settings", other.to_string(), ""),
@@ -34,6 +31,9 @@ pub(super) fn check(loaded: Result<Loaded, Failure>) -> (Section, Option<Setting
     };
     let given = loaded.settings.values().fixed().count();
     section.summary = format!("{given} set, the rest are defaults");
+    if let Err(error) = loaded.settings.check_spelling() {
+        refuse(&error, &mut section);
+    }
     note(&loaded.notices, &mut section);
     loaded.settings = with_stored_id(&loaded.settings, &RealDisk).unwrap_or(loaded.settings);
     if let Err(error) = loaded.settings.check_standalone() {
@@ -65,6 +65,13 @@ fn tls(settings: &Settings, section: &mut Section) {
             let advice = "replace the key store file; a running broker reloads it";
             section.add(Severity::Warning, format!("listener {}", view.listener), what, advice);
         }
+    }
+}
+
+fn refuse(error: &LoadError, section: &mut Section) {
+    for fault in iter::once(error).chain(&error.beside.more) {
+        let place = fault.place.as_deref().unwrap_or("settings");
+        section.add(Severity::Error, place, fault.error.to_string(), "");
     }
 }
 
