@@ -31,6 +31,7 @@ externalListeners: {}
 #    advertisedPort: 443           # only if a gateway changes the port
 #    nodePort: 30090               # only with NodePort: for bootstrapping; node 0 gets the next port, and so on
 #    tlsSecret: public-tls         # with tls.crt and tls.key; the default is tls.existingSecret
+#    allowPlaintext: true          # permits a LoadBalancer without either of those
 #    mechanisms: [SCRAM-SHA-256]   # the default is auth.mechanisms
 #    annotations:
 #      external-dns.alpha.kubernetes.io/hostname: kafka-{id}.example.com
@@ -43,8 +44,10 @@ ingress:
   host: ""
   # If empty, the cluster's default class.
   className: ""
-  # A Secret with tls.crt and tls.key. Without TLS here or in front, passwords cross the network in the clear.
+  # A Secret with tls.crt and tls.key.
   tlsSecret: ""
+  # Permits an Ingress without that. Unless TLS ends in front of it, passwords cross the network in the clear.
+  allowPlaintext: false
   # With tls.existingSecret, these must tell your controller that the Service speaks HTTPS.
   annotations: {}
 

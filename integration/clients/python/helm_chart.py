@@ -405,6 +405,7 @@ def bad_values() -> None:
     assert_refused("set ingress.host", "template", ingress={"enabled": True})
     ingress = {"enabled": True, "host": "kafka.outside.test"}
     assert_refused("full access", "template", ingress=ingress, auth={"enabled": False})
+    assert_refused("ingress.allowPlaintext", "template", ingress=ingress)
     relative = {"url": "s3://bucket/shop", "restore": "--confirm 1 --time 10m"}
     assert_refused("write backup.restore", "template", backup=relative)
     listener = {"type": "LoadBalancer", "port": 9095, "host": "kafka-{id}.outside.test"}
@@ -417,6 +418,7 @@ def bad_values() -> None:
     for reason, change in changes.items():
         listeners = {"public": listener | change}
         assert_refused(reason, "template", externalListeners=listeners, auth={"enabled": False})
+    assert_refused("allowPlaintext", "template", externalListeners={"public": listener})
 
 
 if __name__ == "__main__":

@@ -61,6 +61,9 @@ ssl.truststore.location: /etc/ottla/tls/ca.crt
 {{- define "ottla.defaultSettings" -}}
 {{- $service := printf "%s.%s" (include "ottla.name" .) .Release.Namespace }}
 ottla.http.allowed.hosts: {{ $service }},{{ $service }}.svc,{{ include "ottla.serviceHost" . }}
+{{- if not .Values.auth.enabled }}
+authorizer.class.name: ""
+{{- end }}
 {{- if gt (int .Values.nodes) 1 }}
 default.replication.factor: 3
 min.insync.replicas: 2

@@ -51,6 +51,8 @@
     {{- $problem = "mechanisms needs auth.enabled=true" }}
   {{- else if and (eq .type "LoadBalancer") (not $.Values.auth.enabled) (not (.serviceSpec).loadBalancerSourceRanges) }}
     {{- $problem = "anyone would have full access: set auth.enabled=true or serviceSpec.loadBalancerSourceRanges" }}
+  {{- else if and (eq .type "LoadBalancer") (not (or .tlsSecret $.Values.tls.existingSecret .allowPlaintext)) }}
+    {{- $problem = "records would cross the network in the clear: set tlsSecret, or allowPlaintext=true" }}
   {{- end }}
   {{- with $problem }}
     {{- fail (printf "externalListeners.%s: %s" $listener .) }}

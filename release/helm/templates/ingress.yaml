@@ -4,6 +4,9 @@
 {{- fail "ingress.enabled needs auth.enabled=true: anyone would have full access" }}
 {{- end }}
 {{- $host := required "set ingress.host to the console's name, such as kafka.example.com" .host }}
+{{- if not (or .tlsSecret .allowPlaintext) }}
+{{- fail "passwords would cross the network in the clear: set ingress.tlsSecret or, with TLS in front, ingress.allowPlaintext=true" }}
+{{- end }}
 apiVersion: networking.k8s.io/v1
 kind: Ingress
 metadata:
