@@ -1,7 +1,7 @@
 # Build this in a clone, where it compiles Ottla, or in the unpacked archive, which has the binary.
 # image/assemble, in a clone below release, lists what the image holds.
 #   docker build -t ottla .
-#   docker run -p 9092:9092 -p 127.0.0.1:8081:8081 -v ottla:/var/lib/ottla ottla
+#   docker run -p 127.0.0.1:9092:9092 -p 127.0.0.1:8081:8081 -v ottla:/var/lib/ottla ottla
 # The archive's copy of this file names debian:stable-slim here.
 ARG BUILDER=rust:1-slim
 FROM $BUILDER AS build

@@ -3,7 +3,7 @@ services:
   ottla:
     build: .
     # The console, the schema registry and connectors: http://localhost:8081, or http://ottla:8081.
-    ports: ["9092:9092", "127.0.0.1:8081:8081"]
+    ports: ["127.0.0.1:9092:9092", "127.0.0.1:8081:8081"]
     environment:
       KAFKA_LISTENERS: PLAINTEXT://:9092,INSIDE://:29092
       KAFKA_ADVERTISED_LISTENERS: PLAINTEXT://localhost:9092,INSIDE://ottla:29092
