@@ -7,7 +7,6 @@ use ottla_integration::records::{create_topic, produce};
 use ottla_integration::{OttlaOptions, OttlaProcess, RawClient};
 use serde_json::json;
 
-use crate::cli::fixture::on_terminal;
 use crate::cluster_faults::{command_output, wait_for_line};
 use crate::monitoring::run;
 use crate::resource_limits::SmallDisk;
@@ -39,19 +38,21 @@ fn a_trim_that_frees_nothing_on_a_full_disk_shows_one_that_does() {
     wait_for_line("refuses records for t-0", || ottla("cluster status", "").out);
     let size = fs::metadata(disk.path("t-0/00000000000000000000.log")).expect("a segment").len();
 
-    let refused = ottla("trim t --before 1d --must-free-space", "");
     let helpful = format!("trim t --partition 0 --offset {end}");
-    assert!(refused.code == 1 && refused.err.contains(&helpful), "{refused:?}");
+    let file = tempfile::NamedTempFile::new().expect("a temporary file");
+    let offsets = json!({"partitions": [{"topic": "t", "partition": 0, "offset": 1}]});
+    fs::write(&file, offsets.to_string()).expect("the file is written");
+    let by_file = format!("delete-records --offset-json-file {}", file.path().display());
+    for words in ["trim t --before 1d", "trim t --before 1d --dry-run", &by_file] {
+        let refused = ottla(words, "");
+        assert!(refused.code == 1 && refused.err.contains(&helpful), "{refused:?}");
+    }
     let preview = ottla(&format!("{helpful} --dry-run"), "");
     assert!(preview.out.contains(&format!("frees {size} bytes")), "{preview:?}");
-    let no_contexts = tempfile::tempdir().expect("a temporary directory");
-    let typed = format!("trim t --before 1d -b {}", broker.bootstrap());
-    let (code, screen) = on_terminal(no_contexts.path(), &typed, "n\n");
-    assert!(code == Some(1) && screen.contains(&helpful) && screen.contains("[y/N]"), "{screen}");
-    let scripted = ottla("trim t --before 1d", "");
-    assert!(scripted.out.starts_with("Deleted 1 record "), "{scripted:?}");
-    assert!(scripted.err.contains(&helpful), "{scripted:?}");
-    assert!(scripted.err.contains("frees 0 bytes"), "{scripted:?}");
+    let purge = ottla("trim t --before 1d --ignore frees-nothing", "");
+    assert!(purge.out.starts_with("Deleted 1 record "), "{purge:?}");
+    assert!(purge.err.contains("frees 0 bytes"), "{purge:?}");
+    assert_eq!(ottla("trim t --before 1d", "").code, 0, "it deletes nothing");
 
     assert_eq!(ottla(&helpful, "").code, 0);
     wait_for_line("Status: healthy", || ottla("cluster status", "").out);

@@ -276,7 +276,8 @@ fn trimming_a_topic_frees_the_disk_of_a_full_follower() {
 #[ignore = "full"]
 fn a_full_leader_with_uncommitted_records_can_be_trimmed() {
     let (disk, options) = (SmallDisk::mount(), OttlaOptions::default());
-    let mut cluster = OttlaCluster::start_each(&[disk.broker(), options.clone(), options]);
+    let mut cluster =
+        OttlaCluster::start_each(&[disk.broker().with_http(), options.clone(), options]);
     let min_isr =
         |count| format!("configs --alter --topic t --add-config min.insync.replicas={count}");
     create(&mut cluster, "t", "1:3");
@@ -297,10 +298,12 @@ fn a_full_leader_with_uncommitted_records_can_be_trimmed() {
 
     disk.fill();
     wait_for_line("refuses records for t-0", || said("cluster status"));
-    let refusal = said("trim t --before 0s --must-free-space");
+    let refusal = said("trim t --before 0s");
     assert!(refusal.contains("was not trimmed") && refusal.contains(&min_isr(1)), "{refusal}");
+    let emptied = cluster.node(1).http().delete("/api/topics/t/records");
+    assert!(emptied.status == 409 && emptied.body.contains("frees-nothing"), "{emptied:?}");
     run(&mut cluster, &min_isr(1));
-    wait_for_line("Deleted 8 records", || said("trim t --before 0s --must-free-space"));
+    wait_for_line("Deleted 8 records", || said("trim t --before 0s"));
     write(cluster.node(1), 1, 10, -1);
 }
 

@@ -8,6 +8,7 @@ pub mod bucket;
 pub mod doctor;
 mod error;
 pub mod groups;
+pub mod growth;
 pub mod hidden;
 pub mod history;
 pub mod internal;

@@ -10,8 +10,11 @@ use ottla_metadata::reports::{HealthRequest, ReportedSpace};
 use ottla_wire::base::Offset;
 use tokio::time::timeout;
 
-use crate::problems;
 use crate::uncommitted::UncommittedTails;
+use crate::{Error, problems};
+
+/// The name of the obstacle to a trim that would delete records on a full disk in vain.
+pub const FREES_NOTHING: &str = "frees-nothing";
 
 /// How long to wait for a broker, which may be down without being fenced yet.
 pub(crate) const LOOKUP_TIMEOUT: Duration = Duration::from_secs(3);
@@ -28,15 +31,34 @@ pub struct TrimSpace {
 
 /// A trim of one partition that frees space on a full disk.
 #[derive(Debug, PartialEq, Eq)]
-pub struct HelpfulTrim {
+struct HelpfulTrim {
     /// The partition's index.
-    pub partition: i32,
+    partition: i32,
     /// Its new log start offset.
-    pub start: Offset,
+    start: Offset,
     /// The bytes that this frees on that disk.
-    pub bytes: u64,
+    bytes: u64,
     /// Whether the segment ends above the high watermark, so that it cannot be deleted yet.
-    pub is_uncommitted: bool,
+    is_uncommitted: bool,
+}
+
+/// Like [`TrimSpace::check`], for deleting the records of `topic` below `starts`, by partition. As
+/// in DeleteRecords, -1 stands for the high watermark.
+///
+/// # Errors
+/// That of [`TrimSpace::check`].
+pub async fn check_trim(
+    admin: &Admin,
+    topic: &str,
+    mut starts: BTreeMap<i32, Offset>,
+    ignored: &[&str],
+) -> Result<(), Error> {
+    let tails = UncommittedTails::find(admin, topic).await;
+    for (partition, start) in starts.iter_mut().filter(|(_, start)| start.0 == -1) {
+        *start = tails.high_watermark(*partition).unwrap_or(Offset(i64::MAX));
+    }
+    let space = TrimSpace::measure(admin, topic, &starts).await;
+    space.map_or(Ok(()), |it| it.check(topic, &tails, ignored))
 }
 
 impl TrimSpace {
@@ -79,9 +101,39 @@ impl TrimSpace {
         freed
     }
 
+    /// Checks that the trim is of use on the full disks, if there are any.
+    ///
+    /// # Errors
+    /// It frees nothing there. The obstacle names a trim that does.
+    pub fn check(
+        &self,
+        topic: &str,
+        tails: &UncommittedTails,
+        ignored: &[&str],
+    ) -> Result<(), Error> {
+        let Some(helpful) = self.helpful_trim(tails) else { return Ok(()) };
+        let HelpfulTrim { partition, start, bytes, is_uncommitted } = helpful;
+        let cause = match is_uncommitted {
+            true => format!(
+                "the oldest segments end in records that too few in-sync replicas have. To commit \
+                 those, run `ottla configs --alter --topic {topic} --add-config \
+                 min.insync.replicas=1`, set the value back, and trim again"
+            ),
+            false => format!(
+                "only whole segments are deleted. `ottla trim {topic} --partition {partition} \
+                 --offset {start}` deletes more records and frees {bytes} bytes"
+            ),
+        };
+        let why = format!(
+            "{topic} was not trimmed: a disk is full, and this trim frees nothing on it, because \
+             {cause}"
+        );
+        Error::obstacle(FREES_NOTHING, why, ignored)
+    }
+
     /// If the trim frees nothing on the full disks, the one that frees their largest next segment.
     /// Partitions in which that segment is committed come first.
-    pub fn helpful_trim(&self, tails: &UncommittedTails) -> Option<HelpfulTrim> {
+    fn helpful_trim(&self, tails: &UncommittedTails) -> Option<HelpfulTrim> {
         let full = || self.replicas.iter().filter(|(_, it)| it.is_disk_full);
         if full().any(|(_, it)| it.freed_bytes > 0) {
             return None;

@@ -206,24 +206,30 @@ impl ParsedArgs {
     }
 
     /// Scripts may pass stray words, but not one that was meant to hold a change back: `dry-run`
-    /// with wrong dashes, or the `false` of `--execute false`.
+    /// with wrong dashes, or the `false` of `--execute false`. In native mode, a change takes none
+    /// but the `true` after a flag, because the word may be a setting that has lost its option.
     pub(super) fn check_stray_words(&self, actions: &[Action]) -> Result<(), Stop> {
         let line = self.command_line();
         let acts = actions.iter().any(|it| it.effect > Effect::Reads && line.selects(it));
+        let stray = || self.positional.iter().skip(self.spec.max_positionals);
+        let is_strict = self.is_native() && self.spec.max_positionals == 0;
         if !acts || line.has("dry-run") {
+            for word in stray().filter(|_| is_strict) {
+                eprintln!("WARN ignoring unexpected argument '{word}'");
+            }
             return Ok(());
         }
         let follows_consent = |word: &str| {
             let mut pairs = self.args.windows(2).filter(|pair| pair[1] == word);
             pairs.any(|pair| CONSENT_FLAGS.contains(&pair[0].trim_start_matches('-')))
         };
-        for word in self.positional.iter().skip(self.spec.max_positionals) {
+        for word in stray() {
             let letters = word.replace(|it: char| !it.is_alphabetic(), "");
             if letters == "dryrun" || self.is_native() && means_no(word) && follows_consent(word) {
                 return Err(self.usage(&format!("'{word}' is not an option, so nothing was done")));
             }
         }
-        Ok(())
+        stray().find(|it| is_strict && *it != "true").map_or(Ok(()), |it| Err(self.unknown(it)))
     }
 
     /// Like [`CommandLine::guard`], for a [`Tool`](super::Tool).
@@ -269,14 +275,6 @@ impl ParsedArgs {
     /// Asks the question of an [`Action::deletes_matches`], if the guard requires one.
     pub(crate) fn confirm(&self, question: &str) -> Result<(), Stop> {
         self.unconfirmed.as_ref().map_or(Ok(()), |cluster| ask(question, cluster, "deleted"))
-    }
-
-    /// Like [`confirm`](Self::confirm), but on a terminal it asks on every cluster.
-    pub(crate) fn confirm_on_terminal(&self, question: &str) -> Result<(), Stop> {
-        if self.unconfirmed.is_none() && is_interactive() && !self.has("yes") {
-            return ask(question, &self.cluster_label(), "deleted");
-        }
-        self.confirm(question)
     }
 
     /// Like [`confirm`](Self::confirm), but asks on every cluster, and so fails in a script.

@@ -449,6 +449,12 @@ impl Spec {
         self.last(|option| option.ottla_only = true)
     }
 
+    /// Adds `--ignore`, which overrides the obstacles with these names.
+    pub(crate) fn ignore(self, names: &[&str]) -> Self {
+        let about = format!("Go on despite this obstacle: {}.", names.join(", "));
+        self.value("ignore", Kind::Text, "obstacle", about).ottla_only()
+    }
+
     /// Adds Ottla's `--output table|json|yaml`.
     pub(crate) fn output(self) -> Self {
         let about = "Print the result as a table (the default), as JSON or as YAML.";

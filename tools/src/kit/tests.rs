@@ -66,10 +66,12 @@ fn a_word_that_withholds_consent_is_never_ignored() {
     };
     assert!(!parsed("--yes=False").has("yes") && !parsed("--execute=").has("execute"));
     assert!(parsed("--yes=true").has("yes"));
-    for words in ["--execute false", "--execute --yes no", "--execute \u{2013}dry-run"] {
+    for words in
+        ["--execute false", "--execute --yes no", "--execute \u{2013}dry-run", "0 --execute"]
+    {
         assert!(parsed(words).check_stray_words(ACTIONS).is_err(), "{words}");
     }
-    for words in ["--execute true", "0 --execute", "--list dry-run", "--execute --topic dry-run"] {
+    for words in ["--execute true", "0 --list", "--list dry-run", "--execute --topic dry-run"] {
         assert!(parsed(words).check_stray_words(ACTIONS).is_ok(), "{words}");
     }
 }

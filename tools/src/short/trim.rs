@@ -7,7 +7,8 @@ use kafka_protocol::error::ResponseError;
 use ottla_client::admin::{OffsetSpec, ResourceKind};
 use ottla_client::{Admin, ClientError};
 use ottla_config::spelling::time_ms;
-use ottla_inspect::space::{HelpfulTrim, TrimSpace};
+use ottla_inspect::Error;
+use ottla_inspect::space::{FREES_NOTHING, TrimSpace};
 use ottla_inspect::uncommitted::UncommittedTails;
 use ottla_wire::base::{Offset, TopicPartition};
 use serde_json::{Value, json};
@@ -45,7 +46,7 @@ fn spec() -> Spec {
         )
         .value("partition", Kind::Integer, "number", "Only in this partition. Default: all.")
         .flag("dry-run", "Only count the records and the bytes that would be freed.")
-        .flag("must-free-space", "Fail without deleting if that frees nothing on a full disk.")
+        .ignore(&[FREES_NOTHING])
         .bootstrap()
         .command_config()
         .output()
@@ -77,19 +78,13 @@ fn run(given: &ParsedArgs, out: &mut Out) -> Result<(), Stop> {
         );
         let starts = plan.iter().map(|(at, (_, to))| (at.partition, Offset(*to))).collect();
         let space = TrimSpace::measure(&admin, topic, &starts).await;
-        let helpful = space.as_ref().and_then(|it| it.helpful_trim(&tails));
-        if let Some(helpful) = &helpful {
-            let advice = frees_nothing(topic, helpful);
-            // The refusal is optional, because scripts also trim to purge records by age.
-            if given.has("must-free-space") {
-                return Err(Stop::error(format!("{topic} was not trimmed: {advice}")));
-            }
-            eprintln!("WARN {advice}");
+        match space.as_ref().map(|it| it.check(topic, &tails, &given.values("ignore"))) {
+            // A trim that deletes nothing does no harm.
+            Some(Err(Error::Obstacle { why, .. })) if count == 0 => eprintln!("WARN {why}"),
+            checked => checked.unwrap_or(Ok(()))?,
         }
         if !is_dry_run {
-            if count > 0 && helpful.is_some() {
-                given.confirm_on_terminal(&format!("Delete {what}"))?;
-            } else if count > 0 {
+            if count > 0 {
                 given.confirm(&format!("Delete {what}"))?;
             }
             delete(&admin, topic, &plan).await?;
@@ -113,23 +108,6 @@ fn run(given: &ParsedArgs, out: &mut Out) -> Result<(), Stop> {
         }
         Ok(())
     })
-}
-
-fn frees_nothing(topic: &str, helpful: &HelpfulTrim) -> String {
-    let HelpfulTrim { partition, start, bytes, is_uncommitted } = helpful;
-    if *is_uncommitted {
-        return format!(
-            "a disk is full, and this trim frees nothing on it, because the oldest segments end \
-             in records that too few in-sync replicas have. To commit those, run `ottla configs \
-             --alter --topic {topic} --add-config min.insync.replicas=1`, set the value back, and \
-             trim again"
-        );
-    }
-    format!(
-        "a disk is full, and this trim frees nothing on it, because only whole segments are \
-         deleted. `ottla trim {topic} --partition {partition} --offset {start}` deletes more \
-         records and frees {bytes} bytes"
-    )
 }
 
 fn freed_text(bytes: u64) -> String {

@@ -153,7 +153,11 @@ fn no_slip_passes_in_silence() {
     assert!(all_read.starts_with("timed out waiting for records\n"), "{all_read}");
 
     let stray = "configs --alter --topic t --add-config retention.ms=9000000 segment.ms=8000000";
-    assert_eq!(said(stray, ""), "WARN ignoring unexpected argument 'segment.ms=8000000'\n");
+    assert!(place.refused(stray).contains("unexpected argument 'segment.ms=8000000'"));
+    let stray_read = "configs --describe --topic t more";
+    assert_eq!(said(stray_read, ""), "WARN ignoring unexpected argument 'more'\n");
+    let typo = place.refused("configs --alter --topic t --delete-config retention.mss");
+    assert!(typo.contains("did you mean retention.ms?"), "{typo}");
     let (code, said) = place.on_terminal(stray, "");
     assert!(code == Some(1) && !said.contains("Completed"), "{said}");
 

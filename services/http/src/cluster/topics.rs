@@ -4,12 +4,13 @@ use std::collections::BTreeMap;
 
 use actix_web::web::{Json, Path, Query};
 use ottla_client::admin::{NewTopic, ResourceKind};
+use ottla_inspect::growth;
 use ottla_inspect::views::{Setting, Topic, TopicSummary};
 use serde::Deserialize;
 use utoipa::ToSchema;
 
-use super::{Done, Reply, done, viewer};
-use crate::{Access, Body, Caller, Operation, Route};
+use super::{Done, Ignore, Reply, done, viewer};
+use crate::{Access, Body, Caller, Operation, Resource, Route};
 
 pub(super) fn routes() -> Vec<Route> {
     use Operation::{Alter, AlterConfigs, Delete, Describe, DescribeConfigs};
@@ -28,6 +29,7 @@ pub(super) fn routes() -> Vec<Route> {
         Route::get(topic, Access::Topic(Describe), "Describes a topic", describe)
             .returns::<Topic>(),
         Route::patch(topic, Access::Topic(Alter), "Adds partitions", grow)
+            .query::<Ignore>()
             .body::<TopicGrowth>()
             .example(r#"{"partitions":6}"#),
         Route::delete(topic, Access::Topic(Delete), "Deletes a topic", delete),
@@ -36,7 +38,10 @@ pub(super) fn routes() -> Vec<Route> {
             Access::Topic(Delete),
             "Deletes all records of a topic",
             empty,
-        ),
+        )
+        .query::<Ignore>()
+        // A search query must not be ignored while everything is deleted.
+        .strict(),
         Route::get(configs, Access::Topic(DescribeConfigs), "Lists a topic's settings", settings)
             .returns_list::<Setting>(),
         Route::patch(configs, Access::Topic(AlterConfigs), "Changes a topic's settings", configure)
@@ -85,9 +90,17 @@ async fn describe(caller: Caller, topic: Path<String>) -> Reply<Topic> {
     Ok(Json(viewer(caller).await?.topic(&topic).await?))
 }
 
-async fn grow(caller: Caller, topic: Path<String>, Body(new): Body<TopicGrowth>) -> Done {
-    let results =
-        caller.admin().await?.create_partitions(&[(topic.as_str(), new.partitions)]).await?;
+async fn grow(
+    caller: Caller,
+    topic: Path<String>,
+    ignore: Query<Ignore>,
+    Body(new): Body<TopicGrowth>,
+) -> Done {
+    let admin = caller.admin().await?;
+    if caller.may(Operation::DescribeConfigs, Resource::topic(&topic)) {
+        growth::check(&admin, &topic, new.partitions, &ignore.names()).await?;
+    }
+    let results = admin.create_partitions(&[(topic.as_str(), new.partitions)]).await?;
     done(results.into_iter().try_for_each(|(_, result)| result))
 }
 
@@ -96,13 +109,8 @@ async fn delete(caller: Caller, topic: Path<String>) -> Done {
     done(results.into_iter().try_for_each(|(_, result)| result))
 }
 
-/// Has no fields, so that a search query is rejected and not ignored while everything is deleted.
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-struct NoQuery {}
-
-async fn empty(caller: Caller, topic: Path<String>, _: Query<NoQuery>) -> Done {
-    done(viewer(caller).await?.empty_topic(&topic).await)
+async fn empty(caller: Caller, topic: Path<String>, ignore: Query<Ignore>) -> Done {
+    done(viewer(caller).await?.empty_topic(&topic, &ignore.names()).await)
 }
 
 async fn settings(caller: Caller, topic: Path<String>) -> Reply<Vec<Setting>> {

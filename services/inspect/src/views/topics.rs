@@ -20,6 +20,7 @@ use utoipa::ToSchema;
 use super::{Int64, Viewer, name_of, optional};
 use crate::Error;
 use crate::lag::{offsets, stable_offsets};
+use crate::space::check_trim;
 
 /// A longer list has no cleanup policies. For each topic, a broker resolves all settings and
 /// reserves memory for them, however few are requested.
@@ -85,9 +86,12 @@ impl Viewer {
         Ok(Topic { held_back: self.held_back(&ends, stable_ends).await, ..topic })
     }
 
-    /// Deletes all records of a topic.
-    pub async fn empty_topic(&self, name: &str) -> Result<(), Error> {
-        let all = partitions_of(&self.metadata(name).await?).map(|at| (at, Offset(-1))).collect();
+    /// Deletes all records of a topic, unless that frees nothing on a full disk.
+    pub async fn empty_topic(&self, name: &str, ignored: &[&str]) -> Result<(), Error> {
+        let all: BTreeMap<_, _> =
+            partitions_of(&self.metadata(name).await?).map(|at| (at, Offset(-1))).collect();
+        let starts = all.iter().map(|(at, start)| (at.partition, *start)).collect();
+        check_trim(&self.admin, name, starts, ignored).await?;
         let deleted = self.admin.delete_records_of(&all).await?;
         Ok(deleted.into_values().try_for_each(|result| result.map(drop))?)
     }

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use ottla_client::Admin;
 use ottla_client::admin::ResourceKind;
 use ottla_config::{Holder, Scope, closest, lookup, resource_definitions, topic_definitions};
 
@@ -88,12 +89,28 @@ pub(super) fn deleted(given: &ParsedArgs) -> Vec<String> {
     given.values("delete-config").into_iter().map(|key| key.trim().to_owned()).collect()
 }
 
-/// Warns about unknown settings of a topic or a group. Brokers silently accept deleting one, so a
-/// typo would leave the intended setting in place.
+/// Warns about unknown settings of a topic or a group, which a later broker may know.
 pub(super) fn warn_of_unknown<'a>(resource: ResourceKind, keys: impl Iterator<Item = &'a String>) {
     for warning in keys.filter_map(|key| unknown(resource, key)) {
         eprintln!("WARN {warning}");
     }
+}
+
+/// Fails if one of `keys` is no setting of the topic or group `name`. Brokers silently accept its
+/// deletion, so a typo would leave the intended setting in place.
+pub(super) async fn check_deleted(
+    admin: &Admin,
+    resource: ResourceKind,
+    name: &str,
+    keys: &[String],
+) -> Result<(), Stop> {
+    for (key, refusal) in keys.iter().filter_map(|key| Some((key, unknown(resource, key)?))) {
+        let found = admin.describe_configs(resource, &[name.to_owned()], false).await?;
+        if !found.into_iter().flatten().flatten().any(|it| it.name == *key) {
+            return Err(Stop::error(format!("nothing was changed: {refusal}")));
+        }
+    }
+    Ok(())
 }
 
 /// The notices for settings that were accepted, but that have no effect or none at once.

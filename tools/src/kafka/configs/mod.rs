@@ -6,7 +6,7 @@ mod options;
 mod quotas;
 mod scram;
 
-use change::{Added, added, deleted, notices, warn_of_unknown, with_origin};
+use change::{Added, added, check_deleted, deleted, notices, warn_of_unknown, with_origin};
 use options::Entities;
 use ottla_client::admin::{ConfigChange, ConfigEntry, ConfigSource, ResourceKind};
 use ottla_client::{Admin, ClientError};
@@ -90,7 +90,8 @@ impl ConfigsCommand<'_> {
                     self.require_known_loggers(admin, add.keys().chain(&delete)).await?;
                 }
                 if self.given.is_native() {
-                    warn_of_unknown(resource, add.keys().chain(&delete));
+                    check_deleted(admin, resource, self.name(), &delete).await?;
+                    warn_of_unknown(resource, add.keys());
                 }
                 let notices = notices(resource, self.name(), &add);
                 let keys = Vec::from_iter(add.keys().cloned());

@@ -29,6 +29,9 @@ const INTERNAL_SUFFIXES: [&str; 4] = [
 /// Ends the name of the topic that only applications of `ottla::streams` have.
 const DEFINITIONS_SUFFIX: &str = "-definitions-changelog";
 
+/// The name of the obstacle to deleting state whose input is not read again.
+const INPUT: &str = "input";
+
 /// The definition of `ottla streams-application-reset`.
 pub const TOOL: Tool = Tool {
     name: "streams-application-reset",
@@ -54,6 +57,7 @@ fn spec() -> Spec {
     target_options(spec)
         .flag("dry-run", "Show the changes without making them.")
         .flag("force", "Remove members that are still in the group.")
+        .ignore(&[INPUT])
 }
 
 fn run(given: &ParsedArgs, out: &mut Out) -> Result<(), Stop> {
@@ -117,8 +121,9 @@ async fn reset(given: &ParsedArgs, out: &mut Out) -> Result<(), ActionError> {
     if internal.contains(format!("{group}{DEFINITIONS_SUFFIX}").as_str()) {
         let tables = unnamed_table_inputs(given, admin, client, &internal).await?;
         offsets.extend(planner.all_at(&tables, OffsetSpec::Earliest).await?);
-    } else if offsets.is_empty() {
-        eprintln!("WARN without --input-topics, no input is read again and all tables start empty");
+    } else if offsets.is_empty() && !internal.is_empty() {
+        let what = "without --input-topics, no input is read again and all tables start empty";
+        refuse_unread(given, what.to_owned())?;
     }
     offsets.extend(planner.all_at(&skipped, OffsetSpec::Latest).await?);
     offsets.sort();
@@ -138,6 +143,15 @@ async fn reset(given: &ParsedArgs, out: &mut Out) -> Result<(), ActionError> {
     Ok(out.line("Done.")?)
 }
 
+/// Stops at state that would not be built again. Kafka's script only warns.
+fn refuse_unread(given: &ParsedArgs, why: String) -> Result<(), Stop> {
+    if given.is_native() && !given.values("ignore").contains(&INPUT) {
+        return Err(ottla_inspect::Error::Obstacle { name: INPUT, why }.into());
+    }
+    eprintln!("WARN {why}");
+    Ok(())
+}
+
 async fn delete(admin: &Admin, topic: &str) -> Result<(), ActionError> {
     match admin.delete_topics(&[topic]).await.map_err(Stop::from)?.pop() {
         Some((_, Err(refusal))) if refusal.error != ResponseError::UnknownTopicOrPartition => {
@@ -153,7 +167,7 @@ fn failed(error: ottla_client::Error) -> ActionError {
 }
 
 /// Returns the partitions of tables that no option names, which would otherwise start empty. Other
-/// inputs only get a warning: one that the application also writes must not be read again.
+/// inputs are left to the user: one that the application also writes must not be read again.
 async fn unnamed_table_inputs(
     given: &ParsedArgs,
     admin: &Admin,
@@ -169,8 +183,13 @@ async fn unnamed_table_inputs(
     let read = admin.group_offsets(group).await.map_err(Stop::from)?.into_keys();
     let unnamed = read.filter(|it| !named.contains(&*it.topic) && !internal.contains(&*it.topic));
     let (rewound, kept): (Vec<_>, Vec<_>) = unnamed.partition(|it| tables.contains(&*it.topic));
-    for topic in BTreeSet::from_iter(kept.iter().map(|it| &it.topic)) {
-        eprintln!("WARN the input {topic} is not read again unless --input-topics names it");
+    let kept = Vec::from_iter(BTreeSet::from_iter(kept.iter().map(|it| &*it.topic))).join(",");
+    if !kept.is_empty() {
+        let what = format!(
+            "the input {kept} is not read again unless --input-topics names it, so the state would \
+             lack its records"
+        );
+        refuse_unread(given, what)?;
     }
     Ok(rewound)
 }

@@ -6,6 +6,7 @@ use kafka_protocol::error::ResponseError;
 use ottla_client::Admin;
 use ottla_client::admin::{ConfigChange, NewTopic, Refusal, ResourceKind};
 use ottla_config::{Settings, validate_topic};
+use ottla_inspect::growth;
 use serde_json::json;
 
 use super::{Found, existing, existing_with_size};
@@ -143,6 +144,11 @@ pub(super) async fn alter(admin: &Admin, given: &ParsedArgs, out: &mut Out) -> R
     let result = json!({"altered": names, "partitions": count});
     if names.is_empty() {
         return given.output()?.print(&result, out).map(drop);
+    }
+    if given.is_native() {
+        for name in &names {
+            growth::check(admin, name, count, &given.values("ignore")).await?;
+        }
     }
     let mut assignments: Vec<Option<Assignment>> = vec![None; names.len()];
     if !brokers.is_empty() {

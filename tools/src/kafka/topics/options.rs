@@ -72,7 +72,7 @@ pub(super) fn spec() -> Spec {
         .value("config", Kind::Text, "name=value", config)
         .more(more)
         .value("delete-config", Kind::Text, "name", "With --alter --zookeeper: remove a setting.");
-    reports(numbers(spec)).output()
+    reports(numbers(spec)).ignore(&[ottla_inspect::growth::COMPACTED]).output()
 }
 
 fn numbers(spec: Spec) -> Spec {
@@ -131,7 +131,11 @@ pub(super) fn check(given: &ParsedArgs, out: &mut Out) -> Result<(), Stop> {
         return Err(given.usage(&format!("specify exactly one action: {}", dashed(&ACTIONS))));
     }
     if given.has("delete-config") && !alters_settings(given) {
-        eprintln!("Warning: --delete-config has no effect; remove settings with `configs`");
+        let text = "--delete-config has no effect; remove settings with `configs`";
+        if given.is_native() {
+            return Err(given.usage(text));
+        }
+        eprintln!("Warning: {text}");
     }
     required(given, out)?;
     excluded(given)
