@@ -100,6 +100,50 @@ fn the_deleted_topic_is_found_behind_its_successor_and_overwrites_nothing() {
 }
 
 #[test]
+fn expired_records_outlast_the_retention_checks_after_a_recovery_and_a_restore() {
+    let bucket = tempfile::tempdir().unwrap();
+    let idle = options(&bucket).set("log.initial.task.delay.ms", 3_600_000);
+    let mut site = Site { broker: idle.start(), bucket };
+    let old = r#"{"value": "old", "timestamp": 1}"#;
+    assert!(site.run("produce bills --format records --ignore retention", old).status.success());
+    let point = site.save("other", "x\n");
+    site.broker.stop();
+    let checking = |options: OttlaOptions| {
+        let options = options.set("log.initial.task.delay.ms", 0);
+        options.set("log.retention.check.interval.ms", 50).start()
+    };
+    // Two checks in turn show that one has covered all logs.
+    let await_checks = |site: &Site| {
+        for topic in ["first", "second"] {
+            site.succeed(&format!("topics create {topic} --config retention.ms=1"));
+            assert!(site.run(&format!("produce {topic}"), "x\n").status.success());
+            wait_for("a retention check", Duration::from_secs(120), || {
+                // Retention waits for the backup, which a drill does not have.
+                site.run("backup now", "");
+                let start = site.succeed(&format!("get-offsets --topic {topic} --time earliest"));
+                start.ends_with(":1\n").then_some(())
+            });
+        }
+    };
+
+    let dir = tempfile::tempdir().unwrap();
+    let mut restore = Command::new(binary::ottla());
+    restore.args(["restore", &format!("file://{}", site.bucket.path().display()), "--data"]);
+    let restored = restore.arg(dir.path()).output().unwrap();
+    assert!(restored.status.success(), "{restored:?}");
+    let broker = checking(OttlaOptions::default().data_dir(dir.path()));
+    let drill = Site { broker, bucket: tempfile::tempdir().unwrap() };
+    await_checks(&drill);
+    assert_eq!(drill.records("bills"), "0=old,");
+
+    let original = checking(options(&site.bucket).data_dir(site.broker.data_dir()));
+    let _files = std::mem::replace(&mut site.broker, original);
+    site.succeed(&format!("backup recover bills --as old {point}"));
+    await_checks(&site);
+    assert_eq!(site.records("old"), "0=old,");
+}
+
+#[test]
 fn a_dry_run_warns_of_expired_records_and_of_a_newer_topic() {
     let bucket = tempfile::tempdir().unwrap();
     let broker = options(&bucket).set("log.initial.task.delay.ms", 3_600_000).start();
@@ -109,7 +153,7 @@ fn a_dry_run_warns_of_expired_records_and_of_a_newer_topic() {
     site.succeed("topics --delete --topic bills");
     site.save("bills", "b\n");
     let plan = site.succeed("backup recover bills --as old --dry-run --output json");
-    assert!(plan.contains("retention.ms=1:") && plan.contains("the deleted bills"), "{plan}");
+    assert!(plan.contains("retention.ms=1,") && plan.contains("the deleted bills"), "{plan}");
 }
 
 #[test]

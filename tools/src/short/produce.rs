@@ -1,6 +1,8 @@
 //! `ottla produce TOPIC`: an everyday shorthand for `ottla console-producer` that sends each line
 //! promptly.
 
+use ottla_inspect::records::RETENTION;
+
 use crate::kafka::console_producer::{self, Input};
 use crate::kit::{Action, Added, Kind, Out, ParsedArgs, Spec, Stop, Tool, exception};
 
@@ -18,7 +20,7 @@ pub const TOOL: Tool = Tool {
 const LINGER: &str = "5";
 
 /// The options shown in the help: those needed to produce records.
-const SHOWN: [&str; 19] = [
+const SHOWN: [&str; 20] = [
     "file",
     "format",
     "key-field",
@@ -27,6 +29,7 @@ const SHOWN: [&str; 19] = [
     "encoding",
     "keep-partitions",
     "new-timestamps",
+    "ignore",
     "key-separator",
     "schema",
     "key-schema",
@@ -97,6 +100,7 @@ fn loading(spec: Spec) -> Spec {
         .ottla_only()
         .flag("new-timestamps", "Give copied records the current time.")
         .ottla_only()
+        .ignore(&[RETENTION])
 }
 
 fn implicit_options(given: &ParsedArgs) -> Added {

@@ -242,3 +242,63 @@ fn a_flat_table_has_a_column_for_each_field() {
     assert_eq!(exact, expected.concat().replace('\'', ""));
     assert!(!place.run("consume t --output csv --group g", "").status.success());
 }
+
+#[test]
+fn a_load_refuses_records_that_retention_would_delete_at_once() {
+    let place = Fixture::with(OttlaOptions::default().with_http().set("log.retention.hours", 24));
+    let aged = |hours: i64| {
+        let timestamp = ottla_runtime::now().wall_ms - hours * 3_600_000;
+        json!({"value": "v", "timestamp": timestamp})
+    };
+    let lines = format!("{}\n{}\n", aged(1), aged(48));
+    place.write("saved.jsonl", &lines);
+    let load = "produce t --file saved.jsonl --format records";
+    let refusal = place.refused(load);
+    for part in ["line 2", "retention.ms=86400000", "topics create t", "--ignore retention"] {
+        assert!(refusal.contains(part), "{refusal}");
+    }
+    assert_eq!(place.out("topics", ""), "\n");
+    place.out(&format!("{load} --new-timestamps"), "");
+    assert!(place.refused(load).contains("configs --alter --topic t"));
+
+    let http = place.broker.http();
+    let posted = json!({"records": [aged(1), aged(48)]}).to_string();
+    let requests = [("records?", &posted), ("import?keep_timestamps=true&", &lines)];
+    let send = |more: &str| {
+        requests.map(|(path, body)| {
+            http.send("POST", &format!("/api/topics/t/{path}{more}"), body.as_bytes()).status
+        })
+    };
+    assert_eq!(send(""), [409, 409]);
+    assert_eq!(place.out("get-offsets --topic t", ""), "t:0:2\n");
+    assert_eq!(send("ignore=retention"), [200, 200]);
+    place.out(&format!("{load} --ignore retention"), "");
+    place.out("configs --alter --topic t --add-config retention.ms=3d", "");
+    assert_eq!(send(""), [200, 200]);
+    place.out(load, "");
+}
+
+#[test]
+fn whole_records_become_values_only_on_request() {
+    let place = fixture();
+    place.out("produce t", "a\n");
+    let printed = place.out("consume t --to-end --output json", "");
+    let refused = place.run("produce copy", &printed);
+    assert!(!refused.status.success() && text(&refused.stderr).contains("--format records"));
+    place.out("produce copy --format lines", &printed);
+    assert_eq!(place.out("consume copy --to-end", ""), printed);
+}
+
+#[test]
+fn a_compacted_topic_with_records_grows_only_on_request() {
+    let place = fixture();
+    place.out("topics create t --partitions 1 --config cleanup.policy=compact", "");
+    place.out("topics alter t --partitions 2", "");
+    place.out("produce t --key-separator :", "k:v\n");
+    assert!(place.refused("topics alter t --partitions 3").contains("--ignore compacted"));
+    let http = place.broker.http();
+    let grow = |path| http.send("PATCH", path, br#"{"partitions": 3}"#).status;
+    assert_eq!(grow("/api/topics/t"), 409);
+    assert_eq!(grow("/api/topics/t?ignore=compacted"), 204);
+    place.out("topics alter t --partitions 4 --ignore compacted", "");
+}

@@ -41,13 +41,13 @@ pub(crate) fn routes() -> Vec<Route> {
 
 /// The query of a change that can meet obstacles.
 #[derive(Deserialize, IntoParams)]
-struct Ignore {
+pub(crate) struct Ignore {
     /// The obstacles to override, separated by commas. An error has the name in brackets.
     ignore: Option<String>,
 }
 
 impl Ignore {
-    fn names(&self) -> Vec<&str> {
+    pub(crate) fn names(&self) -> Vec<&str> {
         self.ignore.iter().flat_map(|names| names.split(',')).collect()
     }
 }

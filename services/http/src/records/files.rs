@@ -19,8 +19,9 @@ use utoipa::{IntoParams, ToSchema};
 use super::encode::{encoder_for, push_bounded};
 use super::filter::QueryFilter;
 use super::scan::{Order, Scan, Selection};
-use super::write::{after, send_all};
+use super::write::{after, check_retention, send_all};
 use crate::body::RawBody;
+use crate::cluster::Ignore;
 use crate::guard::audit;
 use crate::{ApiError, ApiResult, Caller};
 
@@ -134,12 +135,14 @@ pub(super) async fn import(
     caller: Caller,
     topic: web::Path<String>,
     options: web::Query<ImportOptions>,
+    ignore: web::Query<Ignore>,
     RawBody(file): RawBody,
 ) -> ApiResult<web::Json<Value>> {
     let encoder = encoder_for(&caller, &topic)?;
     let max_headers = caller.options().max_body_bytes / MIN_HEADER_BYTES;
     let read = move || options.into_inner().read(&file, encoder, max_headers);
     let Contents { records, notes, ignored_columns } = caller.compute(read).await??;
+    check_retention(&caller, &topic, &records, &ignore).await?;
     let mut written = 0;
     send_all(&caller, records, &mut written).await.map_err(|error| after(written, error))?;
     let mut result = json!({"written": written});
@@ -174,6 +177,7 @@ impl ImportOptions {
                 FileFormat::Jsonl if key_field.is_some() => InputFormat::Values,
                 FileFormat::Jsonl => InputFormat::Records,
             },
+            may_be_document: false,
             encoding: Some(self.encoding).filter(|name| !name.is_empty()),
             key_field,
             header_line: self.header_line,

@@ -23,6 +23,7 @@ pub(crate) mod write;
 use ottla_inspect::records::{Criteria, Formats, Record};
 
 use self::scan::Selection;
+use crate::cluster::Ignore;
 use crate::{Access, Operation, Route};
 
 pub(crate) fn routes() -> Vec<Route> {
@@ -35,6 +36,7 @@ pub(crate) fn routes() -> Vec<Route> {
         searching(Route::get(records, read, "Reads or searches records", search::page))
             .returns::<search::RecordPage>(),
         Route::post(records, write, "Writes records", write::produce)
+            .query::<Ignore>()
             .body::<write::NewRecords>()
             .example(r#"{"records":[{"key":"table 4","value":"one espresso"}]}"#)
             .returns::<write::WrittenRecords>()
@@ -53,7 +55,8 @@ pub(crate) fn routes() -> Vec<Route> {
         searching(Route::get("/api/topics/{topic}/export", read, "Exports records", files::export))
             .query::<files::ExportOptions>(),
         Route::post("/api/topics/{topic}/import", write, "Writes a file's records", files::import)
-            .query::<files::ImportOptions>(),
+            .query::<files::ImportOptions>()
+            .query::<Ignore>(),
     ];
     // An ignored typo in a criterion would select, and perhaps copy, a whole topic.
     routes.map(Route::strict).into()

@@ -6,7 +6,7 @@ use actix_web::http::StatusCode;
 use actix_web::{HttpResponse, web};
 use kafka_protocol::error::ResponseError;
 use ottla_client::{Error, NewRecord, ProduceError, RecordMetadata};
-use ottla_inspect::records::RecordInput;
+use ottla_inspect::records::{RETENTION, RecordInput, TargetSettings};
 use serde::{Deserialize, Serialize};
 use tokio::sync::OwnedSemaphorePermit;
 use utoipa::ToSchema;
@@ -14,6 +14,7 @@ use utoipa::ToSchema;
 use super::encode::{bounded, encoder_for, invalid};
 use super::scan::{unknown_partition, unknown_topic};
 use crate::body::RawBody;
+use crate::cluster::Ignore;
 use crate::{ApiError, ApiResult, Caller, Operation, Resource};
 
 /// The memory of a record that is being written, and of each of its headers, without their data.
@@ -45,13 +46,16 @@ enum WrittenRecord {
 pub(super) async fn produce(
     caller: Caller,
     topic: web::Path<String>,
+    ignore: web::Query<Ignore>,
     body: RawBody,
 ) -> ApiResult<HttpResponse> {
     let mut encoder = encoder_for(&caller, &topic)?;
     let encode = move || {
         encode_each(body.parse::<NewRecords>()?.records, |input| Ok(encoder.record(input)?))
     };
-    let outcomes = send(&caller, caller.compute(encode).await??).await?;
+    let records = caller.compute(encode).await??;
+    check_retention(&caller, &topic, &records, &ignore).await?;
+    let outcomes = send(&caller, records).await?;
     let written = outcomes.iter().flatten().count();
     if let Some(Err(error)) = outcomes.first().filter(|_| written == 0) {
         return Err(error.clone());
@@ -96,6 +100,28 @@ pub(super) async fn check(caller: &Caller, records: &[NewRecord]) -> ApiResult<(
         }
     }
     Ok(())
+}
+
+/// Fails if retention would delete one of the `records` of `topic` at once.
+pub(super) async fn check_retention(
+    caller: &Caller,
+    topic: &str,
+    records: &[NewRecord],
+    ignore: &Ignore,
+) -> ApiResult<()> {
+    if ignore.names().contains(&RETENTION) || records.iter().all(|it| it.timestamp.is_none()) {
+        return Ok(());
+    }
+    // A missing topic is the graver mistake.
+    check(caller, records).await?;
+    let settings = match caller.may(Operation::DescribeConfigs, Resource::topic(topic)) {
+        true => TargetSettings::find(&caller.admin().await?, topic).await,
+        false => TargetSettings::default(),
+    };
+    let Some(retention) = settings.retention(topic) else { return Ok(()) };
+    records.iter().zip(1..).try_for_each(|(record, n)| {
+        retention.check(record).map_err(|error| ApiError::from(error).at(format!("record {n}")))
+    })
 }
 
 /// Reserves memory for `records`. The largest request takes half of the budget.

@@ -26,10 +26,15 @@ impl HeaderRow {
         Self { delimiter, line, alternative: None }
     }
 
-    /// A warning if a row of `head` below this header looks like a header too.
+    /// The refusal, if a row of `head` below this header looks like a header too.
     pub(super) fn doubt(&self, head: &str) -> Option<String> {
         let line = preamble::second_header(&Sample::read(head, self.delimiter, self.line).rows)?;
-        Some(format!("line {line} is read as data, but looks like a header: {}", advice(line)))
+        let first = self.line;
+        Some(format!(
+            "both line {first} and line {line} look like a header: {}, or else --header-line \
+             {first}",
+            advice(line)
+        ))
     }
 }
 

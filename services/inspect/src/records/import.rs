@@ -73,6 +73,9 @@ impl WriterSchema {
 pub struct Import {
     /// What the file holds.
     pub format: InputFormat,
+    /// Whether the file may be one JSON document instead of lines. An array of objects that is
+    /// alone in it is then read as its items.
+    pub may_be_document: bool,
     /// The encoding of a file without a byte order mark; by default, UTF-8.
     pub encoding: Option<String>,
     /// The column, or the path of the field, that gives the key. It also stays in the value.
@@ -133,7 +136,7 @@ impl Import {
             let length = text.by_ref().take(MAX_LINE_BYTES).read_until(b'\n', &mut bytes);
             match length.map_err(invalid).map_err(at_line(number))? as u64 {
                 0 => break,
-                _ if is_first && self.begins_array(&bytes, encoder) => {
+                _ if is_first && self.begins_array(&bytes, &mut text, encoder) => {
                     // The parser counts lines too.
                     let skipped = std::io::repeat(b'\n').take(number as u64 - 1);
                     let mut text = skipped.chain(Cursor::new(bytes)).chain(text);
@@ -164,7 +167,7 @@ impl Import {
     }
 
     /// Whether the first line of JSON values begins an array that cannot be one of them.
-    fn begins_array(&self, line: &[u8], encoder: &mut Encoder) -> bool {
+    fn begins_array(&self, line: &[u8], rest: &mut dyn BufRead, encoder: &mut Encoder) -> bool {
         let items = line.trim_ascii_start().strip_prefix(b"[");
         let Some(items) = items.filter(|_| self.format == InputFormat::Values) else {
             return false;
@@ -172,6 +175,9 @@ impl Import {
         let continues = serde_json::from_slice::<IgnoredAny>(line).is_err_and(|it| it.is_eof());
         let is_array = continues || self.key_field.is_some();
         if !is_array && items.trim_ascii_start().starts_with(b"{") {
+            if self.may_be_document && rest.fill_buf().is_ok_and(|it| it.trim_ascii().is_empty()) {
+                return true;
+            }
             let warning = "an array on one line is one value: to load its items, use the format \
                            json-array";
             encoder.review.warn("array", warning);
@@ -232,7 +238,7 @@ impl Import {
             return Ok(Vec::from_iter(columns.note()));
         }
         if let Some(doubt) = &table.doubt {
-            encoder.review.warn("header", doubt);
+            return Err(invalid(doubt));
         }
         let mut columns = ObjectColumns::of(&table.columns, self).map_err(at_line(line))?;
         while let Some(row) = table.next_row().map_err(invalid)? {

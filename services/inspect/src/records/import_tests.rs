@@ -160,13 +160,14 @@ async fn a_doubtful_preamble_names_the_option_that_settles_it() {
 }
 
 #[tokio::test]
-async fn a_title_as_wide_as_its_table_gets_a_warning() {
+async fn a_title_as_wide_as_its_table_needs_the_line_of_the_header() {
     for (file, line) in [
         ("Sales, May\nregion,total\nnorth,5\nsouth,6", 2),
         ("Station,7\nHeight,38\n\nday,rain\nMon,5\nTue,6", 4),
         (",Sales,\n,,\n,region,total\n,north,5\n,south,6", 3),
     ] {
-        assert!(notes(&csv(), file)[1].contains(&format!("--header-line {line} ")), "{file}");
+        let error = records(&csv(), file.as_bytes()).unwrap_err();
+        assert!(error.message.contains(&format!("--header-line {line} ")), "{error}");
         assert_eq!(notes(&Import { header_line: Some(1), ..csv() }, file).len(), 1, "{file}");
     }
     for file in ["a,n\nx,n/a\ny,1\nz,2", "a,n\nv,1\nw,few\nx,1\ny,2\nz,3", "a,b\n\nw,x\ny,z"] {
@@ -181,7 +182,9 @@ async fn no_row_of_a_table_is_taken_for_a_preamble() {
     assert_eq!(texts(&csv(), "#name,n,note\nAnn,few,\nBo,1,\nCy,2,").len(), 3);
     assert_eq!(texts(&csv(), "value\nINFO|started\nINFO|12\nWARN|13").len(), 3);
     assert_eq!(texts(&csv(), "#name,n\nAnn,none\nBo,1\nCy,2").len(), 3);
-    assert_eq!(texts(&csv(), "day,rain\nunit,mm\nMon,1\nTue,2").len(), 3);
+    let units = "day,rain\nunit,mm\nMon,1\nTue,2";
+    assert!(records(&csv(), units.as_bytes()).is_err());
+    assert_eq!(texts(&Import { header_line: Some(1), ..csv() }, units).len(), 3);
     for ragged in ["name,n\nAnn\nBo,none\nCy,1\nDi,2", "a;b\nc\nd;e,f\ng;1,5\nh;2,5"] {
         assert!(records(&csv(), ragged.as_bytes()).is_err(), "{ragged}");
     }
@@ -198,6 +201,9 @@ async fn the_items_of_an_array_are_values() {
     assert_eq!(texts(&array, &line), items);
     assert_eq!(texts(&values, &line), [format!("={line}")]);
     assert!(notes(&values, &line)[0].contains("json-array"));
+    let document = Import { may_be_document: true, ..format(InputFormat::Values) };
+    assert_eq!(texts(&document, format!("{line}\n\n")), items);
+    assert_eq!(texts(&document, format!("{line}\n[]")), [format!("={line}"), "=[]".to_owned()]);
     let keyed = Import { key_field: Some("a".into()), ..values };
     for (file, cause) in [
         ("[{\"a\":1},{}]", "item 2: it has no field a"),

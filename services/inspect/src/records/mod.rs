@@ -10,6 +10,7 @@
 //! | `flat_table` | records as a table with a column for each field |
 //! | `json_array` | the items of an array |
 //! | `import`, `review` | the records of a file in any of these formats, and warnings about them |
+//! | `retention` | the records that their topic would delete at once |
 
 mod decode;
 mod encode;
@@ -27,6 +28,7 @@ mod object_table;
 mod preamble;
 mod prefilter;
 mod record_table;
+mod retention;
 mod review;
 mod rows;
 mod table;
@@ -41,4 +43,5 @@ pub use import::{Import, InputFormat, WriterSchema};
 pub use json_line::{is_printed_record, write_json_line};
 pub use latest::LatestOffsets;
 pub use record_table::{COLUMNS, write_csv};
+pub use retention::{RETENTION, Retention, TargetSettings};
 pub use review::Review;

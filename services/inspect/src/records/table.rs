@@ -27,7 +27,7 @@ pub(super) struct Table<'a> {
     pub(super) header_line: usize,
     /// Says what was skipped above the header, if anything.
     pub(super) note: Option<String>,
-    /// Warns that the header may be a title, although the rows fit it.
+    /// Says that the header may be a title, although the rows fit it.
     pub(super) doubt: Option<String>,
     /// A later line that may be the header.
     alternative: Option<usize>,

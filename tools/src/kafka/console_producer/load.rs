@@ -10,7 +10,7 @@ use std::io::{self, Read, Seek, SeekFrom};
 use std::path::Path;
 
 use ottla_client::{NewRecord, ProducerConfig};
-use ottla_inspect::records::{self, Import, InputFormat, invalid};
+use ottla_inspect::records::{self, Import, InputFormat, RETENTION, invalid};
 use ottla_registry::Part;
 use tokio::sync::mpsc;
 
@@ -22,10 +22,15 @@ use crate::schemas::{Encoder, registry_for_reading};
 /// The most records that are passed to the producer at a time.
 const CHUNK_RECORDS: usize = 500;
 
+/// The extension of `--file`, in lower case.
+fn extension(given: &ParsedArgs) -> Result<String, Stop> {
+    let extension = given.value("file")?.and_then(|path| Path::new(path).extension()?.to_str());
+    Ok(extension.unwrap_or_default().to_ascii_lowercase())
+}
+
 /// The format that the options of `ottla produce` ask for; `None` for plain lines.
 pub(super) fn format(given: &ParsedArgs) -> Result<Option<InputFormat>, Stop> {
-    let extension = given.value("file")?.and_then(|path| Path::new(path).extension()?.to_str());
-    let implied = match extension.unwrap_or_default().to_ascii_lowercase().as_str() {
+    let implied = match extension(given)?.as_str() {
         // The reader of tables recognises a workbook, and says what to do.
         "csv" | "tsv" | "xlsx" | "xls" | "ods" | "gz" | "zip" => "csv",
         "jsonl" | "ndjson" | "json" => "jsonl",
@@ -73,6 +78,7 @@ impl Load {
         let schema = |part| schemas.iter().find(|it| it.part == part).map(|it| it.schema.clone());
         let import = Import {
             format,
+            may_be_document: !given.has("format") && extension(given)? == "json",
             encoding: given.value("encoding")?.map(str::to_owned),
             key_field: given.value("key-field")?.map(str::to_owned),
             header_line: given.number("header-line")?,
@@ -84,7 +90,9 @@ impl Load {
         let topic = given.value("topic")?.unwrap_or_default();
         let mut encoder = records::Encoder::new(registry_for_reading(given).await?, topic, None);
         encoder.review.report = Some(|warning| eprintln!("WARN {warning}"));
-        Ok(Self { import, encoder, destination: Destination::describe(config, topic).await })
+        let heeds_retention = !given.values("ignore").contains(&RETENTION);
+        let destination = Destination::describe(config, topic, heeds_retention).await;
+        Ok(Self { import, encoder, destination })
     }
 
     /// Passes on the records of `file`, and then the error that has ended it, if any. It blocks.

@@ -79,7 +79,7 @@ pub(crate) fn run(given: &ParsedArgs, input: Input, out: &mut Out) -> Result<(),
         let sender = Sender { producer, headers, shared: Arc::clone(&shared) };
         let source = match format {
             Some(format) => Source::load(file, Load::new(given, format, &encoders, &config).await?),
-            None => Source::start(file, rules, encoders, input),
+            None => Source::start(file, rules, encoders, input, is_native && !given.has("format")),
         };
         let send = async {
             let read = tokio::select! {

@@ -52,15 +52,22 @@ impl Source {
         Self { chunks }
     }
 
-    /// Starts the reader thread for plain lines.
-    pub(super) fn start(file: File, rules: Rules, encoders: Vec<Encoder>, input: Input) -> Self {
+    /// Starts the reader thread for plain lines. With `is_guessed`, nobody has chosen that format,
+    /// so whole records are refused.
+    pub(super) fn start(
+        file: File,
+        rules: Rules,
+        encoders: Vec<Encoder>,
+        input: Input,
+        is_guessed: bool,
+    ) -> Self {
         let (to, chunks) = mpsc::channel(READ_AHEAD);
         let is_interactive = file.is_terminal() && io::stdout().is_terminal();
         let prompt =
             is_interactive.then(|| io::stdout().as_fd().try_clone_to_owned().ok()).flatten();
         // The thread ends with the input or with the process.
         std::thread::spawn(move || {
-            read(file, &rules, &encoders, input, prompt.map(File::from), &to)
+            read(file, &rules, &encoders, input, is_guessed, prompt.map(File::from), &to)
         });
         Self { chunks }
     }
@@ -76,13 +83,13 @@ fn read(
     rules: &Rules,
     encoders: &[Encoder],
     mut input: Input,
+    is_guessed: bool,
     prompt: Option<File>,
     to: &mpsc::Sender<Chunk>,
 ) {
-    let is_native = matches!(input, Input::Text(_));
     let mut buffer = vec![0; BUFFER];
     let mut taken =
-        LineParser { rules, encoders, lines: Lines::default(), number: 0, prompt, is_native };
+        LineParser { rules, encoders, lines: Lines::default(), number: 0, prompt, is_guessed };
     let mut progress = Progress::of_bytes(length_of(file.as_fd()));
     taken.show_prompt();
     loop {
@@ -116,8 +123,8 @@ struct LineParser<'a> {
     encoders: &'a [Encoder],
     lines: Lines,
     number: u64,
-    /// Whether this is `ottla produce`, which has other formats to suggest.
-    is_native: bool,
+    /// Whether this is `ottla produce` without `--format`.
+    is_guessed: bool,
     /// A duplicate of the stdout descriptor for the `>` prompt, if the session is interactive.
     /// Writing to it bypasses the lock and line buffer of `io::stdout`.
     prompt: Option<File>,
@@ -137,10 +144,10 @@ impl LineParser<'_> {
         let mut records = Vec::with_capacity(lines.len());
         for line in lines {
             self.number += 1;
-            if self.number == 1 && self.is_native && is_printed_record(&line) {
-                eprintln!(
-                    "WARN each line becomes a value: to copy records, add `--format records`"
-                );
+            if self.number == 1 && self.is_guessed && is_printed_record(&line) {
+                let why = "line 1 is a whole record: add `--format records` to copy it, or \
+                           `--format lines` to store each line as a value";
+                return Chunk::Failed(records, why.to_owned());
             }
             if !self.encoders.is_empty() && line.trim_ascii().is_empty() {
                 continue;

@@ -102,6 +102,7 @@ export function ImportDialog({ topic }: { topic: string }) {
     const options = {
       format: /\.[ct]sv$/i.test(file.name) ? "csv" : "jsonl",
       key_field: values("key"),
+      header_line: values("header"),
       encoding: values("encoding"),
       use_schema: values("schema") || "false",
       keep_partitions: values("partitions") || "false",
@@ -126,6 +127,7 @@ export function ImportDialog({ topic }: { topic: string }) {
       />
       <div class="fields">
         <Field label="Key column" name="key" placeholder="None" />
+        <Field label="Header line" name="header" type="number" placeholder="Detected" />
         <Field label="Encoding" name="encoding" placeholder="UTF-8" />
       </div>
       <Check label="Encode the values with the topic's latest schema" name="schema" />
