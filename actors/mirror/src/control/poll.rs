@@ -423,7 +423,8 @@ impl Poller {
             let what = "has no retention.ms from the source, so this cluster's default applies \
                         after its promotion";
             let unknown = Difference::of_topic(DifferenceKind::Settings, &topic.name, what);
-            differences.push(unknown.attention(Attention::Warning).advice("set it for this topic"));
+            let unknown = unknown.effect(Effect::Refuses).attention(Attention::Warning);
+            differences.push(unknown.advice("set it for this topic"));
         }
         let skipped = found.skipped.drain(..).chain(outcome.skipped);
         let mut state = self.state.borrow_mut();

@@ -8,7 +8,7 @@ use kafka_protocol::error::ResponseError;
 use ottla_client::ClientError;
 use ottla_client::admin::{ConfigEntry, ConfigSource, ResourceKind};
 use ottla_metadata::mirror::{
-    Attention, DEAD_LETTER_OWNER, Difference, DifferenceKind, MirrorChange, MirrorState,
+    Attention, DEAD_LETTER_OWNER, Difference, DifferenceKind, Effect, MirrorChange, MirrorState,
     QueueSettings,
 };
 use ottla_runtime::monotonic_ms;
@@ -100,11 +100,14 @@ impl Poller {
             let kind =
                 if copied.is_ok() { DifferenceKind::Queues } else { DifferenceKind::Settings };
             let problems = copied.unwrap_or_else(|why| {
-                vec![format!("its settings are not copied, so it may drop failed jobs: {why}")]
+                let what =
+                    format!("its settings are not copied, so it may drop failed jobs: {why}");
+                vec![(Effect::Waits, what)]
             });
-            let differences = problems.into_iter().map(|what| {
+            let differences = problems.into_iter().map(|(effect, what)| {
                 let topics = topics_of(group.positions.keys());
-                Difference::of_group(kind, &group.id, topics, what).attention(Attention::Warning)
+                let found = Difference::of_group(kind, &group.id, topics, what);
+                found.effect(effect).attention(Attention::Warning)
             });
             let synced = SettingsSync { due_ms, differences: differences.collect() };
             self.state.borrow_mut().queue_settings.insert(group.id.clone(), synced);
@@ -112,8 +115,12 @@ impl Poller {
         stream::iter(syncs).buffer_unordered(CONCURRENT_GROUPS).collect::<()>().await;
     }
 
-    /// Returns sentences about what is still missing here.
-    async fn copy_settings(&self, source: &Source, id: &str) -> Result<Vec<String>, String> {
+    /// Returns sentences about what is still missing here, each with its effect on a promotion.
+    async fn copy_settings(
+        &self,
+        source: &Source,
+        id: &str,
+    ) -> Result<Vec<(Effect, String)>, String> {
         let names = [id.to_owned()];
         let read = promptly(source.admin.describe_configs(ResourceKind::Group, &names, false));
         let entries = match read.await.map_err(|error| error.to_string())?.pop() {
@@ -143,14 +150,16 @@ impl Poller {
         if !queue.is_synced(&host.image()) {
             let outcome = host.change(MirrorChange::SyncQueue(Arc::new(queue))).await;
             let rejected = outcome.map_err(|error| error.to_string())?.skipped;
-            problems.extend(rejected.into_iter().map(|it| it.reason));
+            problems.extend(rejected.into_iter().map(|it| (Effect::Refuses, it.reason)));
         }
         let image = host.image();
         if let Some(topic) = image.group_config(id).get(DEAD_LETTER_TOPIC)
             && !topic.is_empty()
             && image.topic(topic).is_none()
         {
-            problems.push(format!("its dead-letter topic {topic} is missing here"));
+            // The source may lack it too.
+            problems
+                .push((Effect::Warns, format!("its dead-letter topic {topic} is missing here")));
         }
         Ok(problems)
     }

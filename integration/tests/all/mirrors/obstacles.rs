@@ -33,6 +33,22 @@ fn an_obstacle_is_listed_by_a_dry_run_and_overridden_by_its_name() {
 }
 
 #[test]
+fn a_retention_that_the_source_hides_prevents_the_promotion() {
+    let guarded = options()
+        .set("authorizer.class.name", "org.apache.kafka.metadata.authorizer.StandardAuthorizer")
+        .set("allow.everyone.if.no.acl.found", true);
+    let brokers = [guarded.start(), options().start()];
+    let [source, copy] = brokers.each_ref().map(|it| Site(it.bootstrap()));
+    source.feed("produce orders", "first\n");
+    source.succeed("acls --add --allow-principal User:ANONYMOUS --operation Read --topic orders");
+    copy.mirror(&source);
+    copy.wait_for("mirror promote old --dry-run", "[settings:orders]");
+    copy.fail("mirror promote old", "Nothing was promoted");
+    copy.succeed("configs --alter --topic orders --add-config retention.ms=-1");
+    copy.succeed("mirror promote old --timeout 2m");
+}
+
+#[test]
 fn a_topic_that_appears_during_a_pause_is_reported() {
     let brokers = [options().start(), options().start()];
     let [source, copy] = brokers.each_ref().map(|it| Site(it.bootstrap()));

@@ -101,7 +101,9 @@ fn add_known_differences(status: &MirrorStatus, result: &mut Verification) {
             _ if found.attention == Attention::None => continue,
             // Both sides have the same open transactions.
             DifferenceKind::Transactions => false,
-            DifferenceKind::MissingRecords | DifferenceKind::Settings => found.is_obstacle(),
+            // These settings are unknown, and may be equal.
+            DifferenceKind::Settings => false,
+            DifferenceKind::MissingRecords => found.is_obstacle(),
             _ => found.attention >= Attention::Warning,
         };
         let place = found.place.strip_prefix("topic ").unwrap_or(&found.place);
