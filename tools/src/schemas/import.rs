@@ -14,7 +14,8 @@ pub(super) async fn run(given: &ParsedArgs, destination: &Registry) -> Outcome {
     let url = given.value("from")?.unwrap_or_default();
     let source = connection::remote(url, &properties.unwrap_or_default())?;
     let dry_run = given.has("dry-run");
-    let report = migrate(&source, destination, dry_run).await.map_err(Stop::error)?;
+    let ignored = given.values("ignore");
+    let report = migrate(&source, destination, dry_run, &ignored).await.map_err(Stop::error)?;
     let mut lines = vec![
         format!("Subjects in the source: {}", report.subjects),
         format!("Versions in the source: {}", report.versions),

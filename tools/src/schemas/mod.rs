@@ -50,7 +50,7 @@ pub const TOOL: Tool = Tool {
 const ACTIONS: &[&str] = &["list", "describe", "register", "check", "delete", "config", "import"];
 
 /// The options that only some actions take.
-const OPTIONS: [(&str, &[&str]); 12] = [
+const OPTIONS: [(&str, &[&str]); 13] = [
     ("file", &["register", "check"]),
     ("type", &["register", "check"]),
     ("reference", &["register", "check"]),
@@ -63,6 +63,7 @@ const OPTIONS: [(&str, &[&str]); 12] = [
     ("from", &["import"]),
     ("from-config", &["import"]),
     ("dry-run", &["import"]),
+    ("ignore", &["import"]),
 ];
 
 fn spec() -> Spec {
@@ -93,6 +94,7 @@ fn spec() -> Spec {
         .value("from", Kind::Text, "url", "The registry to import. It is only read.")
         .value("from-config", Kind::File, "path", "Its login and TLS settings, as a client's.")
         .flag("dry-run", "Only show what an import would change.")
+        .ignore(&ottla_registry::migration::OBSTACLES)
         .schema_registry()
         .bootstrap()
         .command_config()

@@ -1,6 +1,8 @@
 //! `ottla schemas import` copies a live registry.
 
-use ottla_integration::OttlaOptions;
+use std::time::Duration;
+
+use ottla_integration::{OttlaOptions, wait_for};
 use serde_json::{Value, json};
 
 use super::{cli, fixed};
@@ -54,4 +56,26 @@ fn an_import_is_complete_and_repeatable_and_stops_at_a_conflict() {
     register("later", fixed(7));
     assert!(import("--output json").unwrap_err().contains("version 1 of late"));
     assert_eq!(new.get("/subjects/later/versions").status, 404);
+}
+
+#[test]
+fn an_import_stops_at_settings_that_it_cannot_copy() {
+    let brokers = [(); 2].map(|()| OttlaOptions::default().with_http().start());
+    let [old, new] = brokers.each_ref().map(|it| it.http());
+    old.post("/subjects/a/versions", &fixed(1)).ok();
+    // As Confluent's registry stores it.
+    let key = json!({"keytype": "CONFIG", "subject": "a", "magic": 0});
+    let value = json!({"compatibilityLevel": "FULL", "compatibilityGroup": "major"});
+    let record = format!("{key}|{value}\n");
+    cli(&brokers[0].bootstrap(), "produce _schemas --key-separator |", &record).unwrap();
+    let import = |options: &str| {
+        let words = format!("schemas import --from {} {options}", old.url());
+        cli(&brokers[1].bootstrap(), &words, "")
+    };
+    wait_for("the setting", Duration::from_secs(120), || {
+        old.get("/config/a").body.contains("major").then_some(())
+    });
+    assert!(import("--output json").unwrap_err().contains("--ignore settings"));
+    assert_eq!(new.get("/subjects/a/versions").status, 404);
+    import("--ignore settings").unwrap();
 }

@@ -16,6 +16,12 @@ use crate::{Registry, subject};
 /// Apicurio's default limit on the list of subjects, which it applies without notice.
 const APICURIO_MAX_SUBJECTS: usize = 1000;
 
+/// The names of the obstacles to a migration: the source may hide subjects, or has settings that
+/// cannot be copied.
+pub const OBSTACLES: [&str; 2] = [SUBJECTS, SETTINGS];
+const SUBJECTS: &str = "subjects";
+const SETTINGS: &str = "settings";
+
 /// The result of [`migrate`].
 #[derive(Debug, Default, Serialize)]
 pub struct Report {
@@ -31,6 +37,18 @@ pub struct Report {
     pub problems: Vec<String>,
     /// What was left out.
     pub warnings: Vec<String>,
+}
+
+impl Report {
+    /// Adds a problem, or only a warning if its `name` is among the `ignored`.
+    fn add_obstacle(&mut self, name: &str, what: String, ignored: &[&str]) {
+        match ignored.contains(&name) {
+            true => self.warnings.push(what),
+            false => {
+                self.problems.push(format!("{what}. To go on despite this, add --ignore {name}"))
+            }
+        }
+    }
 }
 
 /// What a subject, a context or the whole registry has set for itself.
@@ -70,11 +88,17 @@ fn scoped(scope: &str, global: &'static Endpoint, own: &'static Endpoint) -> Cal
 }
 
 /// Copies the versions, ids, levels and read-only modes of `source`, and verifies them. Writes
-/// nothing with `dry_run`, or if `destination` has an id or a version with another schema.
+/// nothing with `dry_run`, if `destination` has an id or a version with another schema, or if there
+/// is one of the [`OBSTACLES`] that is not `ignored`.
 ///
 /// # Errors
 /// A registry is unavailable, or a right is missing.
-pub async fn migrate(source: &Registry, destination: &Registry, dry_run: bool) -> Result<Report> {
+pub async fn migrate(
+    source: &Registry,
+    destination: &Registry,
+    dry_run: bool,
+    ignored: &[&str],
+) -> Result<Report> {
     let in_source = |cause: RegistryError| error(cause.code, format!("the source: {cause}"));
     let wanted = Contents::read(source).await.map_err(in_source)?;
     let found = Contents::read(destination).await?;
@@ -87,10 +111,11 @@ pub async fn migrate(source: &Registry, destination: &Registry, dry_run: bool) -
         ..Report::default()
     };
     if subjects.len() == APICURIO_MAX_SUBJECTS {
-        report.warnings.push(format!(
+        let what = format!(
             "the source lists exactly {APICURIO_MAX_SUBJECTS} subjects and may have more: if it is \
-             Apicurio, raise its ccompat.max-subjects and import again"
-        ));
+             Apicurio, raise its ccompat.max-subjects"
+        );
+        report.add_obstacle(SUBJECTS, what, ignored);
     }
     if !report.problems.is_empty() {
         return Ok(report);
@@ -107,15 +132,15 @@ pub async fn migrate(source: &Registry, destination: &Registry, dry_run: bool) -
         own.mode.take_if(|it| !it.starts_with("READONLY") || default_mode.as_ref() == Some(&*it));
         own.mode = own.mode.or(before.mode.clone().filter(|it| scope.is_empty() || it != "IMPORT"));
         report.changed_settings += usize::from(!own.is_met_by(&before));
-        let skipped = api::UNSUPPORTED
-            .iter()
-            .filter(|it| own.config.get(**it).is_some_and(|value| !value.is_null()));
-        report
-            .warnings
-            .extend(skipped.map(|it| format!("{}: {it} is not supported", label(scope))));
+        for name in api::UNSUPPORTED {
+            if own.config.get(name).is_some_and(|value| !value.is_null() && *value != "") {
+                let what = format!("{}: {name} is not supported", label(scope));
+                report.add_obstacle(SETTINGS, what, ignored);
+            }
+        }
         settings.push((scope, own));
     }
-    if dry_run {
+    if dry_run || !report.problems.is_empty() {
         return Ok(report);
     }
     let refusals = copy_versions(destination, &wanted, &found).await?;
