@@ -334,12 +334,17 @@ async function deletion() {
 async function newUserAsClient() {
   await visit("security");
   await press("Create user");
-  await fill({ Name: "till", "Produces to": "sales-*" });
+  await fill({ Name: "till", "Produces to": "sales-*", "Consumes from": "sales-*" });
   await dialog.getByLabel("Connects to").waitFor();
   await check("new-user");
   await press("Create user", dialog);
-  await see("Write Topic sales-*");
+  await see("Write Topic sales-*", "Read Group till");
   await check("credentials");
+  await submit();
+  await press("New client files", main.locator("tr", { hasText: "till" }).first());
+  await dialog.getByLabel("Connects to").waitFor();
+  await press("Replace password", dialog);
+  await see("Changed the password");
   const [download] = await Promise.all([
     page.waitForEvent("download"),
     dialog.getByText("till.properties").click(),
@@ -378,9 +383,15 @@ async function usersAndAcls() {
   await press("Add ACLs");
   await dialog.getByLabel("Read").check();
   await check("new-acl");
-  await submit({ Principal: `User:${MARKUP}`, Name: "orders" });
+  await fill({ Principal: `User:${MARKUP}`, Name: "orders*" });
+  await press("Add", dialog);
+  await see("would match nothing");
+  await submit({ Name: "orders" });
   await see(`User:${MARKUP}`);
   await check("security");
+  await visit("security?user=til");
+  await see("Only those of");
+  assert.equal(await main.getByText("User:till").count(), 0);
   await Promise.all([page.waitForEvent("load"), press("Log out admin", page.locator("aside"))]);
   await logIn(MARKUP, "second");
   await see("No access");

@@ -221,7 +221,7 @@ export interface Acls {
   acls: AclEntry[];
 }
 /**
- * A new user. Its password is not shown again.
+ * A user with a new password, which is not shown again.
  */
 export interface AddedUser {
   /**
@@ -1500,7 +1500,7 @@ export interface UserRights {
    */
   consume?: string[];
   /**
-   * The groups in which it may read those.
+   * The groups in which it may read those; by default, the one with the user's name.
    */
   groups?: string[];
   /**
@@ -1517,7 +1517,8 @@ export interface UserRights {
  */
 export interface UserSetup {
   /**
-   * The path of the CA's PEM file on the clients' machines; by default, the system's CAs apply.
+   * The path of the CA's PEM file on the clients' machines. By default, the files contain the
+   * listener's CA if the broker has it, and otherwise the system's CAs apply.
    */
   ca_path?: string | null;
   /**

@@ -15,11 +15,11 @@ import type {
 } from "../lib/types";
 import { Charts } from "../ui/charts";
 import { Action, Change, PreviewDialog } from "../ui/dialog";
-import { Field, type Values } from "../ui/fields";
+import { Check, Field, type Values } from "../ui/fields";
 import { Card, Empty, Loaded, Notice, Page, State, Stats, Tabs } from "../ui/layout";
 import { actions, amount, type Column, figure, link, Table, text } from "../ui/table";
 import { catchUp, lagOf } from "./groups";
-import { RedriveDialog } from "./redrive";
+import { RedriveDialog, redrivenGroup } from "./redrive";
 import { Settings } from "./settings";
 
 /** The settings that apply to each type of group. A classic group has none. */
@@ -189,6 +189,7 @@ export function GroupPage({ id, tab }: { id: string; tab: string }) {
   const path = url`api/groups/${id}`;
   const group = useResource<Group>(path);
   const history = useResource<Timeline>(url`api/history?group=${id}`);
+  const owner = group.data && redrivenGroup(group.data);
   const tools = group.data && (
     <>
       <Change
@@ -197,7 +198,9 @@ export function GroupPage({ id, tab }: { id: string; tab: string }) {
         icon={Trash2}
         title={`Delete ${id}?`}
         danger
-        run={() => request("DELETE", path)}
+        run={(values) =>
+          request("DELETE", values("repeat") ? `${path}?ignore=redrive-position` : path)
+        }
         done="Deleted the group"
         next="#/groups"
       >
@@ -205,6 +208,9 @@ export function GroupPage({ id, tab }: { id: string; tab: string }) {
           Its offsets are deleted for good. Its next consumer starts where{" "}
           <code>{group.data.queue && "share."}auto.offset.reset</code> says.
         </p>
+        {owner && (
+          <Check label={`Make the redriven records of ${owner} dead letters again`} name="repeat" />
+        )}
       </Change>
       <Action label="Redrive" icon={Repeat}>
         <RedriveDialog group={group.data} />
@@ -224,6 +230,12 @@ export function GroupPage({ id, tab }: { id: string; tab: string }) {
       <Loaded from={group}>
         {(it) => (
           <>
+            {owner && (
+              <Notice tone="info">
+                This group has no consumers. Its offsets record how far the dead letters of{" "}
+                <a href={url`#/groups/${owner}`}>{owner}</a> were redriven.
+              </Notice>
+            )}
             {it.queue?.dead_letter_error && (
               <Notice tone="bad">
                 Dead letters cannot be written: {it.queue.dead_letter_error}

@@ -1,4 +1,4 @@
-// The dialog that does what `ottla users add` does.
+// The dialogs that do what `ottla users add` and `ottla users password` do.
 import { Download } from "lucide-preact";
 import { useState } from "preact/hooks";
 import { refresh, request, useResource } from "../lib/api";
@@ -10,8 +10,12 @@ import { dialog, FormDialog, Modal } from "../ui/dialog";
 import { Field, type Values } from "../ui/fields";
 import { Loaded, Notice, Prose } from "../ui/layout";
 
-function Credentials({ user }: { user: AddedUser }) {
-  const title = "Created the user";
+function purpose(file: string): string {
+  if (file.endsWith(".crt")) return "for librdkafka, in the client's working directory";
+  return file.endsWith(".conf") ? "for librdkafka" : "for Ottla and Java";
+}
+
+function Credentials({ title, user }: { title: string; user: AddedUser }) {
   return (
     <Modal title={title}>
       <form
@@ -23,7 +27,7 @@ function Credentials({ user }: { user: AddedUser }) {
         <h2>{title}</h2>
         <div class="dialog-body">
           <Notice tone="info">
-            Save the password or a client file now. They are not shown again.
+            Save the password or the client files now. Later you can only replace them.
           </Notice>
           {user.warnings.map((it) => (
             <Notice key={it} tone="warn">
@@ -42,7 +46,7 @@ function Credentials({ user }: { user: AddedUser }) {
                 <Download />
                 {name}
               </a>{" "}
-              for {name.endsWith(".conf") ? "librdkafka" : "Ottla and Java"}
+              {purpose(name)}
             </p>
           ))}
         </div>
@@ -56,46 +60,10 @@ function Credentials({ user }: { user: AddedUser }) {
   );
 }
 
-export function NewUserDialog({ hasAcls }: { hasAcls: boolean }) {
+function ClientFields() {
   const listeners = useResource<string[]>("api/listeners", 0);
-  const [added, setAdded] = useState<AddedUser>();
-  const run = async (values: Values) => {
-    const setup: UserSetup = {
-      rights: {
-        produce: names(values("produce")),
-        consume: names(values("consume")),
-        groups: names(values("groups")),
-        transactional_ids: names(values("transactions")),
-      },
-      listener: values("listener"),
-      mechanism: values("mechanism"),
-      ca_path: values("ca") || null,
-    };
-    setAdded(await request<AddedUser>("POST", url`api/users/${values("name")}`, setup));
-    refresh();
-    return undefined;
-  };
-  if (added) return <Credentials user={added} />;
   return (
-    <FormDialog title="Create a user" submit="Create user" run={run}>
-      <Field label="Name" name="name" hint="It gets a random password." required />
-      {hasAcls && (
-        <>
-          <div class="fields">
-            <Field
-              label="Produces to"
-              name="produce"
-              placeholder="orders, eu-*"
-              hint="A final * makes a name a prefix."
-            />
-            <Field label="Transactional ids" name="transactions" placeholder="None" />
-          </div>
-          <div class="fields">
-            <Field label="Consumes from" name="consume" placeholder="None" />
-            <Field label="In the groups" name="groups" initial="*" />
-          </div>
-        </>
-      )}
+    <>
       <div class="fields lead">
         <Loaded from={listeners}>
           {(all) => (
@@ -113,11 +81,75 @@ export function NewUserDialog({ hasAcls }: { hasAcls: boolean }) {
       <Field
         label="CA certificate"
         name="ca"
-        placeholder="The system's authorities"
-        hint={
-          <Prose text="For TLS with your own authority, such as the `ca.crt` of `ottla init --secure`: its path on the client's machine." />
-        }
+        placeholder="The broker's own, or a public one"
+        hint="For TLS with another authority: the path of its PEM file on the client's machine."
       />
+    </>
+  );
+}
+
+function clientSetup(values: Values): UserSetup {
+  return {
+    listener: values("listener"),
+    mechanism: values("mechanism"),
+    ca_path: values("ca") || null,
+  };
+}
+
+export function NewFilesDialog({ name }: { name: string }) {
+  const [renewed, setRenewed] = useState<AddedUser>();
+  const run = async (values: Values) => {
+    setRenewed(await request<AddedUser>("PUT", url`api/users/${name}`, clientSetup(values)));
+    refresh();
+    return undefined;
+  };
+  if (renewed) return <Credentials title="Changed the password" user={renewed} />;
+  return (
+    <FormDialog title={`New client files for ${name}`} submit="Replace password" danger run={run}>
+      <p>They have a new random password. Clients with the old one are disconnected.</p>
+      <ClientFields />
+    </FormDialog>
+  );
+}
+
+export function NewUserDialog({ hasAcls }: { hasAcls: boolean }) {
+  const [added, setAdded] = useState<AddedUser>();
+  const run = async (values: Values) => {
+    const setup: UserSetup = {
+      rights: {
+        produce: names(values("produce")),
+        consume: names(values("consume")),
+        groups: names(values("groups")),
+        transactional_ids: names(values("transactions")),
+      },
+      ...clientSetup(values),
+    };
+    setAdded(await request<AddedUser>("POST", url`api/users/${values("name")}`, setup));
+    refresh();
+    return undefined;
+  };
+  if (added) return <Credentials title="Created the user" user={added} />;
+  return (
+    <FormDialog title="Create a user" submit="Create user" run={run}>
+      <Field label="Name" name="name" hint="It gets a random password." required />
+      {hasAcls && (
+        <>
+          <div class="fields">
+            <Field
+              label="Produces to"
+              name="produce"
+              placeholder="orders, eu-*"
+              hint="A final * makes a name a prefix."
+            />
+            <Field label="Transactional ids" name="transactions" placeholder="None" />
+          </div>
+          <div class="fields">
+            <Field label="Consumes from" name="consume" placeholder="None" />
+            <Field label="In the groups" name="groups" placeholder="The one with its name" />
+          </div>
+        </>
+      )}
+      <ClientFields />
     </FormDialog>
   );
 }

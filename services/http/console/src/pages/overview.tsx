@@ -15,6 +15,7 @@ import { Charts } from "../ui/charts";
 import { Badge, Card, Loaded, Page, Prose, State, Stats } from "../ui/layout";
 import { type Column, Table } from "../ui/table";
 import { groupColumns, NoGroups } from "./groups";
+import { redrivenGroup } from "./redrive";
 import { isInternal, NoTopics, rateOf, topicColumns } from "./topics";
 
 const TOP_ROWS = 5;
@@ -100,11 +101,6 @@ function only<T>(columns: Column<T>[], ...titles: string[]): Column<T>[] {
   return columns.filter((it) => titles.includes(it.title));
 }
 
-/** A group named `NAME.redrive` only records how far dead letters were redriven. */
-function isConsuming(group: GroupSummary): boolean {
-  return group.member_count > 0 || !group.id.endsWith(".redrive");
-}
-
 export function OverviewPage({ cluster }: { cluster: Resource<Assessment> }) {
   const topics = useResource<TopicSummary[]>("api/topics");
   const groups = useResource<GroupSummary[]>("api/groups");
@@ -170,7 +166,10 @@ export function OverviewPage({ cluster }: { cluster: Resource<Assessment> }) {
             {(rows) => (
               <Table
                 name="groups"
-                rows={top(rows.filter(isConsuming), (it) => it.lag)}
+                rows={top(
+                  rows.filter((it) => !redrivenGroup(it)),
+                  (it) => it.lag,
+                )}
                 columns={only(groupColumns(), "Group", "State", "Lag", "Behind by")}
                 empty={<NoGroups />}
               />

@@ -82,3 +82,8 @@ export function RedriveDialog({ group }: { group: Group }) {
     </PreviewDialog>
   );
 }
+
+/** The group whose redrives this one records, if it is such a group. */
+export function redrivenGroup(group: { id: string; member_count: number }): string | undefined {
+  return group.member_count === 0 ? /^(.+)\.redrive$/.exec(group.id)?.[1] : undefined;
+}

@@ -1,16 +1,16 @@
 // SCRAM users and ACLs.
 import { Plus, ShieldCheck, ShieldOff, Users } from "lucide-preact";
 import { useState } from "preact/hooks";
-import { request, useResource } from "../lib/api";
+import { request, session, useResource } from "../lib/api";
 import { counted } from "../lib/format";
 import { ADMINISTER } from "../lib/rights";
-import { url } from "../lib/router";
+import { url, useParams } from "../lib/router";
 import type { AclEntry, AclList, DeletedUser, User } from "../lib/types";
 import { Action, Change, FormDialog } from "../ui/dialog";
 import { Check, Field, type Values } from "../ui/fields";
 import { Badge, Card, Empty, Loaded, Notice, Page, State } from "../ui/layout";
 import { actions, type Column, link, Table, text } from "../ui/table";
-import { NewUserDialog } from "./new-user";
+import { NewFilesDialog, NewUserDialog } from "./new-user";
 
 const OPERATIONS: Record<string, string> = {
   Topic: "Read Write Create Delete Alter Describe DescribeConfigs AlterConfigs All",
@@ -80,6 +80,7 @@ function AclDialog({ existing }: { existing: AclList }) {
 }
 
 function AclTable({ list }: { list: AclList }) {
+  const { user } = useParams();
   if (!list.enabled)
     return (
       <Empty icon={ShieldOff} title="This cluster has no authorizer" command="ottla init --secure">
@@ -127,7 +128,14 @@ function AclTable({ list }: { list: AclList }) {
     <Table
       name="ACLs"
       filter
-      rows={list.acls}
+      rows={list.acls.filter((it) => !user || it.principal === `User:${user}`)}
+      tools={
+        user && (
+          <span>
+            Only those of <strong>{user}</strong>. <a href="#/security">Show all</a>
+          </span>
+        )
+      }
       columns={columns}
       empty={
         <Empty icon={ShieldCheck} title="No ACLs yet">
@@ -159,9 +167,15 @@ function userActions({ name }: User) {
         run={(values) => request("PATCH", path, { password: values("password") })}
         done="Changed the password"
       >
-        <p>Clients with the old password can no longer log in.</p>
+        <p>Clients with the old password are disconnected, and can no longer log in.</p>
         <Password />
       </Change>
+      {/* One's own session would end before the new password is saved. */}
+      {session.value?.principal !== `User:${name}` && (
+        <Action label="New client files" needs={ADMINISTER}>
+          <NewFilesDialog name={name} />
+        </Action>
+      )}
       <Action label="Delete" needs={ADMINISTER}>
         <FormDialog title={`Delete ${name}?`} submit="Delete" danger run={remove}>
           <p>
@@ -185,7 +199,7 @@ export function SecurityPage() {
     link(
       "User",
       (it) => it.name,
-      (it) => url`#/security?ACLs=User:${it.name}`,
+      (it) => url`#/security?user=${it.name}`,
     ),
     text("Mechanisms", (it) => it.mechanisms.join(", ")),
     text("Rights", (it) => (acls.data?.enabled ? rights(`User:${it.name}`) : null)),
