@@ -3,6 +3,14 @@
 //!
 //! Internal to Ottla: this crate has no stable API.
 
+/// Replaces the standard macro in this crate, because warnings quote names that clients have
+/// chosen, and those must not control the terminal.
+macro_rules! eprintln {
+    ($($format:tt)+) => {
+        ::std::eprintln!("{}", $crate::kit::printable_lines(&format!($($format)+)))
+    };
+}
+
 pub mod cat;
 mod clients;
 pub mod cluster;
