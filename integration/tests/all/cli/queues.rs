@@ -12,7 +12,11 @@ const CREATE_DLQ: &str = "topics create dlq.jobs --config errors.deadletterqueue
 
 /// A broker whose topic `jobs` holds the values `a`, `b` and `c`, each with a key and a header.
 fn with_jobs() -> Fixture {
-    let options = OttlaOptions::default()
+    with_jobs_and(OttlaOptions::default())
+}
+
+fn with_jobs_and(options: OttlaOptions) -> Fixture {
+    let options = options
         .with_http()
         .set("offsets.topic.num.partitions", 1)
         .set("transaction.state.log.num.partitions", 1)
@@ -115,6 +119,26 @@ fn a_redrive_overwrites_a_later_change_of_a_compacted_key_only_on_request() {
     assert_eq!(fixture.json("redrive workers --overwrite --dry-run")["redriven"], 3);
     let done = fixture.json("redrive workers --skip-missing");
     assert_eq!([&done["redriven"], &done["missing"]], [1, 2]);
+}
+
+#[test]
+fn a_redrive_that_may_not_rule_out_an_overwrite_stops() {
+    let authorizer = "org.apache.kafka.metadata.authorizer.StandardAuthorizer";
+    let options = OttlaOptions::default().set("authorizer.class.name", authorizer);
+    let fixture = with_jobs_and(options.set("allow.everyone.if.no.acl.found", true));
+    fixture.out(CREATE_DLQ, "");
+    configure(&fixture, "workers", true);
+    consume(&fixture, "workers", "--reject --max-messages 3");
+    await_queue(&fixture, "workers", 0, 3);
+    // These do not include DescribeConfigs, which shows whether the topic is compacted.
+    fixture.out(
+        "acls --add --allow-principal User:* --operation Read --operation Write --topic jobs",
+        "",
+    );
+    assert_eq!(fixture.json("redrive workers --dry-run")["redriven"], 3);
+    fixture.out("cat -P -t jobs -K :", "1:newer\n");
+    assert!(fixture.refused("redrive workers").contains("may replace newer values"));
+    assert_eq!(fixture.json("redrive workers --overwrite")["redriven"], 3);
 }
 
 #[test]
