@@ -65,7 +65,7 @@ impl Setup {
         if let ErrorPolicy::DeadLetter(topic) = &config.on_error {
             let mut new = NewTopic::new(topic, -1);
             new.configs.insert("max.message.bytes".to_owned(), MAX_MESSAGE_BYTES.to_string());
-            client.ensure_queue_topic(new).await?;
+            client.ensure_dead_letter_topic(new).await?;
         }
         let topics = identify_all(client, &all).await?;
         for (index, store) in plan.stores.iter().enumerate().filter(|it| it.1.is_global) {

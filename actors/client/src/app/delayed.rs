@@ -10,8 +10,8 @@ use crate::{Client, Codec, Encode, Error, Header, NewRecord, RecordMetadata, Rou
 const ENABLE: &str = "ottla.delayed.delivery.enable";
 
 impl NewRecord {
-    /// Keeps the record from share groups until `time`, if its topic is that of a queue or has
-    /// `ottla.delayed.delivery.enable=true`. Other consumers get it at once.
+    /// Keeps the record until `time` from Ottla's queues, and from all share groups if its topic
+    /// has `ottla.delayed.delivery.enable=true`. Other consumers get it at once.
     #[must_use]
     pub fn with_delivery_time(self, time: SystemTime) -> Self {
         self.due_at(since_epoch(time))

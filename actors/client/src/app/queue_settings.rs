@@ -16,11 +16,11 @@ use crate::{BrokerId, Client, ClientError, Error, Route};
 /// How long a change waits for a broker that does not show it. One that is down never does.
 const PROPAGATION_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// The topic setting that makes retention wait for unfinished jobs and for dead letters.
-const QUEUE: &str = "ottla.queue";
-
 /// The group setting for how often a record is delivered.
 pub(super) const DELIVERY_LIMIT: &str = "share.delivery.count.limit";
+
+/// The group setting for the first delay before a record is delivered again.
+pub(super) const BACKOFF: &str = "ottla.share.backoff.ms";
 
 type Values = BTreeMap<String, String>;
 
@@ -58,8 +58,7 @@ impl QueueSettings {
 
     /// Sets the delay before a record is delivered again, which doubles from `initial` up to `max`.
     pub fn backoff(self, initial: Duration, max: Duration) -> Self {
-        self.set("ottla.share.backoff.ms", initial.as_millis())
-            .set("ottla.share.backoff.max.ms", max.as_millis())
+        self.set(BACKOFF, initial.as_millis()).set("ottla.share.backoff.max.ms", max.as_millis())
     }
 
     /// Delivers a record only when the earlier ones with its key are finished.
@@ -110,13 +109,14 @@ impl Client {
         }
     }
 
-    /// Creates a topic for jobs or dead letters unless it exists. Retention waits for its records,
-    /// unless the broker refuses that setting.
+    /// Creates a topic for dead letters that a client writes, unless it exists. The brokers do not
+    /// know that somebody waits for those, so the topic asks for no age limit.
     #[doc(hidden)]
-    pub async fn ensure_queue_topic(&self, new: NewTopic) -> Result<(), Error> {
-        let mut marked = new.clone();
-        marked.configs.insert(QUEUE.to_owned(), true.to_string());
-        match self.ensure_topic(marked).await {
+    pub async fn ensure_dead_letter_topic(&self, new: NewTopic) -> Result<(), Error> {
+        let mut unlimited = new.clone();
+        unlimited.configs.insert("retention.ms".to_owned(), "-1".to_owned());
+        match self.ensure_topic(unlimited).await {
+            // A hosted Kafka may limit the retention.
             Err(Error::Topic { cause, .. }) if !cause.error.is_retriable() => {
                 self.ensure_topic(new).await
             }
@@ -124,20 +124,7 @@ impl Client {
         }
     }
 
-    /// Makes retention wait for the records of an existing topic, unless the topic has its own
-    /// value of that setting or the broker refuses.
-    pub(super) async fn mark_as_queue(&self, topic: &str) -> Result<(), Error> {
-        match self.own_values(Route::Any, ResourceKind::Topic, topic).await {
-            Ok(own) if !own.contains_key(QUEUE) => {
-                let wanted = Values::from([(QUEUE.to_owned(), true.to_string())]);
-                self.set_values(ResourceKind::Topic, topic, &wanted).await.map(drop)
-            }
-            Err(error) if error.is_retriable() => Err(error),
-            _ => Ok(()),
-        }
-    }
-
-    /// Creates a topic for jobs or dead letters unless it exists, and turns on its setting `flag`.
+    /// Creates a topic unless it exists, and turns on its setting `flag`.
     pub(super) async fn ensure_topic_with(&self, new: NewTopic, flag: &str) -> Result<(), Error> {
         self.try_ensure_topic_with(new, flag).await?.map_err(as_config_error)
     }
@@ -145,12 +132,8 @@ impl Client {
     pub(super) async fn try_ensure_topic_with(&self, mut new: NewTopic, flag: &str) -> Altered {
         new.configs.insert(flag.to_owned(), true.to_string());
         let (name, wanted) = (new.name.clone(), new.configs.clone());
-        self.ensure_queue_topic(new).await?;
-        let altered = self.set_values(ResourceKind::Topic, &name, &wanted).await?;
-        if altered.is_ok() {
-            self.mark_as_queue(&name).await?;
-        }
-        Ok(altered)
+        self.ensure_topic(new).await?;
+        self.set_values(ResourceKind::Topic, &name, &wanted).await
     }
 
     /// Sets values and waits until the brokers have them. It looks first, which needs fewer rights.

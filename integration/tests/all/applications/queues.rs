@@ -1,10 +1,11 @@
 //! The cases for share consumers and queue workers.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::SystemTime;
 
 use ottla::ErrorCode;
+use ottla::client::admin::{ConfigSource, ResourceKind};
 use parking_lot::Mutex;
 use tokio::sync::{Barrier, mpsc, watch};
 
@@ -146,11 +147,16 @@ pub(super) async fn mistakes_are_named(client: Client) -> HandlerResult {
     Ok(())
 }
 
-async fn is_queue(client: &Client, topic: &str) -> HandlerResult<bool> {
-    let (admin, topics) = (client.admin().await?, [topic.to_owned()]);
-    let found =
-        admin.describe_configs(admin::ResourceKind::Topic, &topics, false).await?.remove(0)?;
-    Ok(found.iter().any(|it| it.name == "ottla.queue" && it.value.as_deref() == Some("true")))
+/// The settings that a topic or a group overrides.
+async fn own_settings(
+    client: &Client,
+    kind: ResourceKind,
+    name: &str,
+) -> HandlerResult<BTreeMap<String, String>> {
+    let (admin, names) = (client.admin().await?, [name.to_owned()]);
+    let mut found = admin.describe_configs(kind, &names, false).await?.remove(0)?;
+    found.retain(|it| matches!(it.source, ConfigSource::TOPIC | ConfigSource::GROUP));
+    Ok(found.into_iter().filter_map(|it| Some((it.name, it.value?))).collect())
 }
 
 #[actix::test]
@@ -170,11 +176,13 @@ async fn a_worker_writes_the_dead_letters_that_its_broker_refuses_to() -> Handle
     let errors =
         BTreeSet::from_iter(letters.iter().filter_map(|it| it.header("ottla.error.message")));
     assert_eq!(errors, [&b"attempt 2"[..], b"hopeless"].into());
-    assert!(is_queue(&client, "jobs").await? && is_queue(&client, "dlq.my_workers").await?);
+    assert!(ottla_config::is_queue(
+        &own_settings(&client, ResourceKind::Group, "my workers").await?
+    ));
 
     let reader = jobs.consume("readers").dead_letters("failed").for_each(async |_, _| Ok(()));
     reader.await?.stop().await?;
-    assert!(is_queue(&client, "failed").await?);
+    assert_eq!(own_settings(&client, ResourceKind::Topic, "failed").await?["retention.ms"], "-1");
     engine.stop().await;
     Ok(())
 }

@@ -37,7 +37,7 @@ impl ConsumerHandle {
         let client = options.client.clone();
         client.partition_count(&options.topic).await?;
         if let Some(ErrorPolicy::DeadLetter(topic)) = &options.policy {
-            client.ensure_queue_topic(NewTopic::new(topic, -1)).await?;
+            client.ensure_dead_letter_topic(NewTopic::new(topic, -1)).await?;
         }
         if options.is_queue {
             options.own_dead_letters = Box::pin(queue_setup::prepare(&options)).await?;

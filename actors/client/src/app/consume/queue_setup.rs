@@ -1,13 +1,15 @@
 //! What a queue worker sets up at its start, so that its group loses no job. The brokers' defaults
-//! would skip the jobs that are already waiting, and drop those that fail.
+//! would skip the jobs that are already waiting, drop those that fail, and let the others expire.
+
+use std::collections::BTreeMap;
 
 use kafka_protocol::error::ResponseError;
 use kafka_protocol::messages::ShareGroupDescribeRequest;
-use ottla_config::{DEAD_LETTER_ENABLE, DEAD_LETTER_TOPIC};
+use ottla_config::{DEAD_LETTER_ENABLE, DEAD_LETTER_TOPIC, is_queue};
 
 use super::builder::Options;
 use crate::admin::{ConfigEntry, ConfigSource, NewTopic, ResourceKind};
-use crate::app::queue_settings::DELIVERY_LIMIT;
+use crate::app::queue_settings::{BACKOFF, DELIVERY_LIMIT};
 use crate::consumer::outputs::text;
 use crate::{ClientError, Error, ErrorPolicy, IsolationLevel, QueueSettings, ResetPolicy, Route};
 
@@ -21,9 +23,9 @@ pub(super) struct OwnDeadLetters {
     pub(super) last_delivery: u16,
 }
 
-/// Sets up the group and its topics, as far as their own settings leave that open.
+/// Sets up the group, as far as its own settings leave that open.
 pub(super) async fn prepare(options: &Options) -> Result<Option<OwnDeadLetters>, Error> {
-    let Options { client, topic, group, .. } = options;
+    let Options { client, group, .. } = options;
     let mut start = if is_new(options).await? { start_settings(options) } else { Vec::new() };
     let (admin, groups) = (client.admin().await?, std::slice::from_ref(group));
     let described = admin.describe_configs(ResourceKind::Group, groups, false).await?.pop();
@@ -39,17 +41,28 @@ pub(super) async fn prepare(options: &Options) -> Result<Option<OwnDeadLetters>,
         }
         Err(cause) => return Err(skips_jobs(group, &cause)),
     };
-    let is_set =
-        |key: &str| settings.iter().any(|it| it.name == key && it.source == ConfigSource::GROUP);
-    start.retain(|(key, _)| !is_set(key));
+    let own = settings.iter().filter(|it| it.source == ConfigSource::GROUP);
+    let own = BTreeMap::from_iter(own.filter_map(|it| Some((it.name.clone(), it.value.clone()?))));
+    start.retain(|(key, _)| !own.contains_key(*key));
     let start = start.into_iter().fold(QueueSettings::new(), |all, (key, it)| all.set(key, it));
     client.try_configure_queue(group, start).await?.map_err(|cause| skips_jobs(group, &cause))?;
-    let mut own = None;
-    if !is_set(DEAD_LETTER_TOPIC) && options.policy != Some(ErrorPolicy::Skip) {
-        own = add_dead_letters(options, &settings).await?;
+    let mut letters = None;
+    if !own.contains_key(DEAD_LETTER_TOPIC) && options.policy != Some(ErrorPolicy::Skip) {
+        letters = add_dead_letters(options, &settings).await?;
     }
-    client.mark_as_queue(topic).await?;
-    Ok(own)
+    // Without a dead-letter topic, it takes one of Ottla's own settings to count as a queue, for
+    // whose jobs retention waits. Kafka has none, and the worker may lack the right.
+    if let Some(backoff) = value(&settings, BACKOFF)
+        && !is_queue(&own)
+        && !is_queue(&client.own_values(Route::Any, ResourceKind::Group, group).await?)
+    {
+        _ = client.try_configure_queue(group, QueueSettings::new().set(BACKOFF, backoff)).await?;
+    }
+    Ok(letters)
+}
+
+fn value<'a>(settings: &'a [ConfigEntry], key: &str) -> Option<&'a str> {
+    settings.iter().find(|it| it.name == key)?.value.as_deref()
 }
 
 fn skips_jobs(group: &str, cause: &dyn std::fmt::Display) -> Error {
@@ -133,10 +146,9 @@ async fn add_dead_letters(
         Ok(false) => {}
         Err(error) => return Err(drops_jobs(&error)),
     }
-    let created = client.ensure_queue_topic(NewTopic::new(&topic, -1)).await;
+    let created = client.ensure_dead_letter_topic(NewTopic::new(&topic, -1)).await;
     created.map_err(|error| if error.is_retriable() { error } else { drops_jobs(&error) })?;
-    let limit = settings.iter().find(|it| it.name == DELIVERY_LIMIT);
-    let limit = limit.and_then(|it| it.value.as_ref()?.parse().ok());
+    let limit = value(settings, DELIVERY_LIMIT).and_then(|it| it.parse().ok());
     let last_delivery = limit.unwrap_or(DEFAULT_DELIVERY_LIMIT);
     Ok(Some(OwnDeadLetters { policy: ErrorPolicy::DeadLetter(topic), last_delivery }))
 }
