@@ -8,7 +8,8 @@ use crate::error::SettingError;
 use crate::offset_reset::ShareOffsetReset;
 use crate::settings::Settings;
 use crate::stored::Holder;
-use crate::table::lookup;
+use crate::table::{self, lookup};
+use crate::topic::{TopicConfig, read};
 
 type Overrides = BTreeMap<String, String>;
 
@@ -16,7 +17,12 @@ type Overrides = BTreeMap<String, String>;
 pub const DEAD_LETTER_TOPIC: &str = "errors.deadletterqueue.topic.name";
 /// The topic key that lets groups write dead letters to the topic.
 pub const DEAD_LETTER_ENABLE: &str = "errors.deadletterqueue.group.enable";
+/// The topic key that limits the records which queues keep beyond the retention.
+pub const MAX_EXPIRED_BYTES: &str = "ottla.queue.max.expired.bytes";
 const DELAYED_DELIVERY: &str = "ottla.delayed.delivery.enable";
+const RETENTION_MS: &str = "retention.ms";
+/// What the keys of Ottla's own group settings start with.
+const OWN_PREFIX: &str = "ottla.share.";
 
 /// The effective delivery settings of one share group.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -67,7 +73,7 @@ impl ShareConfig {
             backoff_max_ms: number("ottla.share.backoff.max.ms").max(backoff_ms),
             order_by_key: flag("ottla.share.key.order.enable"),
             max_delayed_records: settings.ottla_share_partition_max_delayed_records,
-            dead_letter_topic: Some(text(DEAD_LETTER_TOPIC).to_owned()).filter(|it| !it.is_empty()),
+            dead_letter_topic: dead_letter_topic(overrides).map(str::to_owned),
             dead_letter_copy: flag("errors.deadletterqueue.copy.record.enable"),
         }
     }
@@ -169,10 +175,63 @@ fn dead_letter_conflict(settings: &Settings, topic: &str) -> Option<String> {
     })
 }
 
-/// Whether share groups hold back a topic's records until the time in their header.
+/// Whether a share group with these overrides is a queue: it has a dead-letter topic or one of
+/// Ottla's own settings. Any other keeps Kafka's behaviour, which its client expects.
+#[must_use]
+pub fn is_queue(group: &Overrides) -> bool {
+    dead_letter_topic(group).is_some() || group.keys().any(|key| key.starts_with(OWN_PREFIX))
+}
+
+/// The dead-letter topic of a group with these overrides.
+#[must_use]
+pub fn dead_letter_topic(group: &Overrides) -> Option<&str> {
+    own(group, DEAD_LETTER_TOPIC).filter(|name| !name.is_empty())
+}
+
+/// The consumer group whose offsets record how far the dead letters of `group` were redriven.
+#[must_use]
+pub fn redrive_group(group: &str) -> String {
+    format!("{group}.redrive")
+}
+
+/// Whether every share group treats a topic with these overrides as a queue does.
 #[must_use]
 pub fn delays_delivery(topic: &Overrides) -> bool {
     Holder::Topic.is_on(topic, DELAYED_DELIVERY)
+}
+
+/// Whether a share group holds back a topic's records until the time in their header.
+#[must_use]
+pub fn honours_delays(group: &Overrides, topic: &Overrides) -> bool {
+    Holder::Topic.value(topic, DELAYED_DELIVERY).unwrap_or_else(|| is_queue(group))
+}
+
+/// The value of [`MAX_EXPIRED_BYTES`], if the retention of a topic with these overrides waits for
+/// queues. It does unless somebody has chosen its length. Kafka's example files set the default
+/// length explicitly, so that counts as a choice only on the topic itself, and not beside the
+/// settings of [`default_retention`].
+#[must_use]
+pub fn max_expired_bytes(
+    settings: &Settings,
+    overrides: &Overrides,
+    topic: &TopicConfig,
+) -> Option<u64> {
+    let default_ms = topic_default(RETENTION_MS).parse::<i64>().ok()?;
+    let waits = topic.cleanup_policy.delete
+        && topic.retention_ms == default_ms
+        && (!overrides.contains_key(RETENTION_MS) || overrides.contains_key(MAX_EXPIRED_BYTES));
+    let limit = || read::<i64>(settings, overrides, MAX_EXPIRED_BYTES);
+    waits.then(|| limit().try_into().unwrap_or(u64::MAX))
+}
+
+/// The overrides that give a topic the default retention, which waits for queues, on any broker.
+#[must_use]
+pub fn default_retention() -> [(&'static str, &'static str); 2] {
+    [RETENTION_MS, MAX_EXPIRED_BYTES].map(|key| (key, topic_default(key)))
+}
+
+fn topic_default(key: &str) -> &'static str {
+    table::topic(key).and_then(|it| it.default).unwrap_or_default()
 }
 
 /// Whether share groups may write dead letters to a topic with these overrides.
@@ -184,8 +243,8 @@ pub fn accepts_dead_letters(topic: &Overrides) -> bool {
 /// Whether `key` is a setting of queues that neither Kafka 4.3 nor earlier releases of Ottla know.
 #[must_use]
 pub fn is_queue_extension(key: &str) -> bool {
-    key == DELAYED_DELIVERY
-        || key.starts_with("ottla.share.")
+    [DELAYED_DELIVERY, MAX_EXPIRED_BYTES].contains(&key)
+        || key.starts_with(OWN_PREFIX)
         || key.starts_with("errors.deadletterqueue.")
 }
 

@@ -57,3 +57,18 @@ fn invalid_overrides_name_their_cause() {
         assert!(error.contains(cause), "{group}: {error}");
     }
 }
+
+#[test]
+fn only_the_default_retention_waits_for_queues() {
+    let waits = |broker: &[(&str, &str)], topic: &[(&str, &str)]| {
+        let settings = Settings::with(broker.iter().copied()).unwrap();
+        let own = topic.iter().map(|(key, value)| (key.to_string(), value.to_string())).collect();
+        max_expired_bytes(&settings, &own, &crate::topic::topic_config(&settings, &own)).is_some()
+    };
+    assert!(waits(&[], &[]));
+    assert!(waits(&[("log.retention.hours", "168")], &[]), "as in Kafka's example files");
+    assert!(waits(&[("log.retention.hours", "1")], &default_retention()), "as a mirror copies it");
+    assert!(!waits(&[("log.retention.hours", "24")], &[]));
+    assert!(!waits(&[], &[("retention.ms", "604800000")]));
+    assert!(!waits(&[], &[("retention.ms", "1000"), (MAX_EXPIRED_BYTES, "1")]));
+}

@@ -42,8 +42,9 @@ pub use files::{
 };
 #[doc(hidden)]
 pub use group::{
-    DEAD_LETTER_ENABLE, DEAD_LETTER_TOPIC, ShareConfig, accepts_dead_letters, delays_delivery,
-    group_number, is_queue_extension, validate_group,
+    DEAD_LETTER_ENABLE, DEAD_LETTER_TOPIC, MAX_EXPIRED_BYTES, ShareConfig, accepts_dead_letters,
+    dead_letter_topic, default_retention, delays_delivery, group_number, honours_delays, is_queue,
+    is_queue_extension, max_expired_bytes, redrive_group, validate_group,
 };
 pub use listener::{Listener, ProtocolMap, SecurityProtocol};
 #[doc(hidden)]

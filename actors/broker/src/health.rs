@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use futures_util::future::{join_all, join3};
 use ottla_balancer::{Config, Mode};
+use ottla_config::MAX_EXPIRED_BYTES;
 use ottla_log::storage::names::is_stray_dir;
 use ottla_metadata::reports::ProblemSeverity::{Error, Note, Warning};
 use ottla_metadata::reports::{ProblemKind, ProblemSeverity, ReportedProblem};
@@ -14,6 +15,7 @@ use ottla_runtime::{blocking, monotonic_ms, sleep, timeout};
 use ottla_wire::base::{BrokerId, LeaderEpoch, TopicPartition};
 
 use crate::node::Node;
+use crate::partition::KeptJobs;
 use crate::storage::StorageDir;
 
 /// How long a new leader may take to serve, and the pause between two looks. A thorough check
@@ -154,6 +156,7 @@ impl<'a> Findings<'a> {
             findings.full_disk(dir);
             findings.paused_copy(dir, &image);
         }
+        findings.full_queues();
         findings.share_of_replicas(&image);
         findings
     }
@@ -202,6 +205,32 @@ impl<'a> Findings<'a> {
         let advice = "delete topics, trim them or enlarge the disk; if it has space, the broker's \
                       log names the limit that it has reached";
         self.add(severity, ProblemKind::DiskFull, &what, advice);
+    }
+
+    /// Warns from half of the limit on, and names the queues that have reached it.
+    fn full_queues(&mut self) {
+        let partitions = &self.node.partitions;
+        let kept = self.led.iter().filter_map(|led| Some((led, partitions.kept_jobs(&led.0)?)));
+        let kept = Vec::from_iter(kept.filter(|(_, kept)| kept.bytes > kept.limit / 2));
+        let names = |is_full: bool| {
+            some_of(kept.iter().filter(|(_, kept)| kept.is_full() == is_full).map(|(led, _)| *led))
+        };
+        let (full, nearly_full) = (names(true), names(false));
+        let advice = format!("{}; or raise {MAX_EXPIRED_BYTES}", KeptJobs::REMEDY);
+        if let Some(names) = full {
+            let what = format!(
+                "refuses records for {names}: the jobs or dead letters that wait there beyond the \
+                 retention exceed {MAX_EXPIRED_BYTES}"
+            );
+            self.add(Error, ProblemKind::QueueFull, &what, &advice);
+        }
+        if let Some(names) = nearly_full {
+            let what = format!(
+                "will refuse records for {names}: the jobs or dead letters that wait there beyond \
+                 the retention take over half of {MAX_EXPIRED_BYTES}"
+            );
+            self.add(Warning, ProblemKind::QueueFull, &what, &advice);
+        }
     }
 
     fn paused_copy(&mut self, dir: &StorageDir, image: &MetadataImage) {

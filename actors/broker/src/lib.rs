@@ -16,6 +16,7 @@ pub mod client_quotas;
 pub mod controller;
 pub mod coordinator;
 mod dead_letters;
+mod expiry;
 pub mod group;
 mod health;
 pub mod interbroker;

@@ -26,6 +26,7 @@ use crate::cleaner::{CleanerHandle, CleanerHandles};
 use crate::client_quotas::QuotaBuckets;
 use crate::controller::ControllerHandle;
 use crate::controller::cluster::NodeIdentity;
+use crate::expiry::QueueFinder;
 use crate::group::GroupsHandle;
 use crate::interbroker::BrokerClient;
 use crate::login::Logins;
@@ -307,10 +308,15 @@ impl Node {
         }
     }
 
+    pub(crate) fn queue_finder(&self) -> QueueFinder {
+        QueueFinder::new(self.groups.clone(), self.persister.clone())
+    }
+
     /// `None` without a bucket.
     pub(crate) fn tier_handles(&self) -> Option<TierHandles> {
         Some(TierHandles {
             bucket: self.bucket.clone()?,
+            queues: self.queue_finder(),
             broker_id: self.broker_id,
             cluster_id: Arc::clone(&self.cluster_id),
             settings: Arc::clone(&self.dynamic),

@@ -221,6 +221,7 @@ async fn describe_share(
         only_copied,
         with_state: true,
         is_forwarded: false,
+        only_topics: false,
     };
     let code =
         |it: &DescribeShareGroupOffsetsResponse| it.groups.first().map_or(0, |it| it.error_code);

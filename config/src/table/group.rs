@@ -85,7 +85,8 @@ pub(super) static KEYS: &[&[Definition]] = &[
         key(
             "offsets.retention.minutes",
             Kind::Int,
-            "How long committed offsets are kept once their group is empty.",
+            "How long committed offsets are kept once their group is empty. If not set: also \
+             for as long as they lie within their partition's log.",
         )
         .default("10080")
         .at_least(1)

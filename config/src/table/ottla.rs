@@ -399,6 +399,15 @@ pub(super) static KEYS: &[Definition] = &[
     .at_least(1)
     .cluster_wide(),
     key(
+        "ottla.queue.max.expired.bytes",
+        Kind::Long,
+        "How much of a partition's unfinished jobs or dead letters may be older than the default \
+         retention before it refuses new records; -1 is no limit. A topic may override it.",
+    )
+    .default("4294967296")
+    .at_least(-1)
+    .cluster_wide(),
+    key(
         "ottla.share.partition.max.delayed.records",
         Kind::Int,
         "How many delayed records a share group tracks per partition before it stops reading.",

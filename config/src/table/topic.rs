@@ -257,10 +257,21 @@ pub(super) static KEYS: &[Definition] = &[
     key(
         "ottla.delayed.delivery.enable",
         Kind::Boolean,
-        "Whether share groups hold a record back until the time in its ottla.deliver.at header.",
+        "Whether all share groups hold a record back until the time in its ottla.deliver.at \
+         header. If not set: only queues do.",
     )
     .default("false")
     .scope(Scope::Topic),
+    key(
+        "ottla.queue.max.expired.bytes",
+        Kind::Long,
+        "How much of a partition's unfinished jobs or dead letters may be older than the default \
+         retention before it refuses new records; -1 is no limit.",
+    )
+    .default("4294967296")
+    .at_least(-1)
+    .scope(Scope::Topic)
+    .synonyms(&[same("ottla.queue.max.expired.bytes")]),
     key(
         "preallocate",
         Kind::Boolean,

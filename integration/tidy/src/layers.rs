@@ -114,6 +114,7 @@ const MODULES: [Layers; 5] = [
             "share_state",
             "share",
             "group",
+            "expiry",
             "transaction",
             "mirror",
             "topic_recovery",

@@ -8,6 +8,7 @@ use kafka_protocol::messages::metadata_response::MetadataResponseTopic;
 use ottla_client::admin::{ConfigSource, OffsetSpec, ResourceKind};
 use ottla_client::{Admin, ClientError};
 use ottla_config::DEAD_LETTER_TOPIC;
+pub use ottla_config::redrive_group;
 use ottla_metadata::acl::{Operation, Resource};
 use ottla_wire::base::TopicPartition;
 use serde::Serialize;
@@ -66,11 +67,6 @@ impl Queue {
             "deadLetterError": self.dead_letter_error,
         })
     }
-}
-
-/// The consumer group whose offsets record how far the dead letters of `group` were redriven.
-pub fn redrive_group(group: &str) -> String {
-    format!("{group}.redrive")
 }
 
 /// Returns the dead-letter topic of a group.

@@ -177,7 +177,7 @@ impl Upload {
             log_end: bounds.log_end,
             stable: log.last_stable_offset(),
             bytes: summary.bytes,
-            is_compacted: log.spec.log.compact,
+            is_compacted: log.is_cleaned(),
             damage_end: summary.damage_end,
             expired: summary.expired,
             epochs: &summary.epochs,
@@ -215,7 +215,7 @@ impl Upload {
     /// cleaner has removed; usually 0. A damaged log never replaces its copy for that.
     async fn erase_before(&self, log: &LedLog, damage_end: Offset) -> u64 {
         let key = key_of(log);
-        if log.spec.log.compact
+        if log.is_cleaned()
             && damage_end <= log.view.bounds.log_start
             && let Some(sequence) = self.renewal.rewrite_before(&self.base, key)
             && let Some(saved) = self.base.log(key)

@@ -32,7 +32,7 @@ const FAULTS: [FaultKind; 3] =
 const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The broker's actors by name prefix, and what still works when one fails permanently.
-const ACTORS: [(&str, Remaining); 12] = [
+const ACTORS: [(&str, Remaining); 13] = [
     ("controller", Remaining::Nothing),
     ("replica manager", Remaining::Nothing),
     // A failed storage actor is fatal here because the test broker has only one log directory.
@@ -41,6 +41,7 @@ const ACTORS: [(&str, Remaining); 12] = [
     ("partition __consumer_offsets-0", Remaining::All),
     ("groups 0", Remaining::All),
     ("journal", Remaining::All),
+    ("expiry", Remaining::All),
     ("cleaner", Remaining::All),
     ("scrubber", Remaining::All),
     ("repairer", Remaining::All),

@@ -6,14 +6,17 @@ use arc_swap::ArcSwap;
 use ottla_config::{Settings, group_number};
 use ottla_coordinator::group::{Cluster, Topic};
 use ottla_metadata::{MetadataImage, TopicImage};
-use ottla_wire::base::{Offset, TopicId, TopicName};
+use ottla_wire::base::{Offset, TopicId, TopicName, TopicPartition};
 use parking_lot::Mutex;
+
+use super::log_starts::LogStarts;
 
 pub(super) struct LiveCluster {
     pub(super) image: Arc<ArcSwap<MetadataImage>>,
     /// The effective settings, including the dynamic ones.
     pub(super) settings: Arc<ArcSwap<Settings>>,
     pub(super) topic_names: Arc<Mutex<TopicNames>>,
+    pub(super) log_starts: Arc<LogStarts>,
 }
 
 /// The sorted names of all topics, which the groups of a broker share.
@@ -54,6 +57,13 @@ impl Cluster for LiveCluster {
 
     fn setting(&self, group: &str, name: &str) -> Option<i64> {
         group_number(&self.settings.load(), &self.image.load().group_config(group), name)
+    }
+
+    fn is_within_log(&self, topic: &str, partition: i32, offset: i64) -> bool {
+        self.image.load().topic(topic).is_some_and(|topic| {
+            let partition = TopicPartition::new(Arc::clone(&topic.name), partition);
+            self.log_starts.is_within_log(topic.id, partition, Offset(offset))
+        })
     }
 }
 

@@ -5,6 +5,7 @@
 //! `ottla_coordinator::group`, and the actor is that of [`coordinator`](crate::coordinator).
 
 mod cluster;
+mod log_starts;
 mod service;
 #[cfg(test)]
 mod tests;
@@ -13,6 +14,7 @@ use std::sync::Arc;
 
 use kafka_protocol::error::ResponseError;
 use kafka_protocol::messages::list_groups_response::ListedGroup;
+use log_starts::LogStarts;
 use ottla_coordinator::group::{
     Call, Caller, DeletedTopic, GroupCoordinator, GroupView, Request, Response, TopicChange,
 };
@@ -80,6 +82,11 @@ impl GroupsHandle {
         if let Some(change) = self.0.service().image_after_load(host) {
             self.0.publish(change);
         }
+    }
+
+    /// The log start offsets that the coordinators know and want.
+    pub(crate) fn log_starts(&self) -> &LogStarts {
+        &self.0.service().log_starts
     }
 
     /// Returns the offsets topic partitions that are coordinated here.

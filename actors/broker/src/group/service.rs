@@ -5,7 +5,7 @@ use std::sync::Arc;
 use ottla_config::{Layer, Settings};
 use ottla_coordinator::group::{
     Assignor, Effect, Event, GroupCoordinator, GroupSettings, MemberMemory, OFFSETS_TOPIC,
-    TopicChange,
+    OffsetMemory, TopicChange,
 };
 use ottla_coordinator::runtime::RuntimeSettings;
 use ottla_wire::base::LeaderEpoch;
@@ -13,6 +13,7 @@ use ottla_wire::record::Compression;
 use parking_lot::Mutex;
 
 use super::cluster::{LiveCluster, TopicNames};
+use super::log_starts::LogStarts;
 use crate::coordinator::{CoordinatorHost, Instance, LogSettings, Service};
 use crate::share_state::Persister;
 
@@ -21,6 +22,8 @@ use crate::share_state::Persister;
 pub(super) struct GroupService {
     /// The memory used by the members of all groups.
     pub(super) member_memory: MemberMemory,
+    pub(super) offset_memory: OffsetMemory,
+    pub(super) log_starts: Arc<LogStarts>,
     /// Absent only in tests without share groups.
     pub(super) persister: Option<Persister>,
     pub(super) topic_names: Arc<Mutex<TopicNames>>,
@@ -31,6 +34,8 @@ impl Default for GroupService {
         let bytes = ottla_runtime::fit_memory_limit(usize::MAX, 4);
         Self {
             member_memory: MemberMemory::at_most(bytes),
+            offset_memory: OffsetMemory::at_most(bytes / 2),
+            log_starts: Arc::default(),
             persister: None,
             topic_names: Arc::default(),
         }
@@ -58,9 +63,11 @@ impl Service for GroupService {
     fn machine(&self, host: &CoordinatorHost, _: i32, _: LeaderEpoch) -> GroupCoordinator {
         let (image, settings) = (Arc::clone(&host.image), Arc::clone(&host.dynamic));
         let topic_names = Arc::clone(&self.topic_names);
+        let log_starts = Arc::clone(&self.log_starts);
         GroupCoordinator::new(group_settings(&host.settings))
-            .with_cluster(Arc::new(LiveCluster { image, settings, topic_names }))
+            .with_cluster(Arc::new(LiveCluster { image, settings, topic_names, log_starts }))
             .with_member_memory(self.member_memory.clone())
+            .with_offset_memory(self.offset_memory.clone())
     }
 
     fn execute(&self, effect: Effect, from: &Instance<Self>) {
@@ -125,6 +132,7 @@ fn group_settings(settings: &Settings) -> GroupSettings {
         initial_rebalance_delay_ms: initial_delay_ms(settings),
         offset_metadata_max_bytes: size(settings.offset_metadata_max_bytes),
         offsets_retention_ms: i64::from(settings.offsets_retention_minutes) * 60_000,
+        keeps_offsets_within_log: settings.layer("offsets.retention.minutes") == Layer::Default,
         retention_check_interval_ms: u64::try_from(settings.offsets_retention_check_interval_ms)
             .unwrap_or(u64::MAX),
     }

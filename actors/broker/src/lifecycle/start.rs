@@ -129,6 +129,7 @@ pub(crate) async fn start(node: &Arc<Node>, found: Option<Import>) -> Result<(),
     watch_log_dirs(node, metadata_env);
     legacy_loss::start(node);
     crate::tier::start(node.tier_handles(), &node.image.load(), supervisor);
+    crate::expiry::start(node.queue_finder(), Arc::clone(&node.storage), supervisor);
     crate::cleaner::start(node.cleaner_handles(), supervisor);
     crate::repair::start(node.repair_handles(), supervisor);
     crate::balancer::start(node.balancer_handles(), supervisor);

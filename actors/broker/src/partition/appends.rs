@@ -46,6 +46,11 @@ impl Handler<Append> for PartitionActor {
             (Writers::All, _) | (Writers::Markers, AppendOrigin::Coordinator) => {}
             (Writers::Mirror | Writers::Markers, _) => return msg.reply.send(Err(not_promoted())),
         }
+        if msg.origin != AppendOrigin::Coordinator
+            && let Some(kept) = self.cell.kept_jobs().filter(|kept| kept.is_full())
+        {
+            return msg.reply.send(Err(kept.refusal()));
+        }
         if self.schema_checks.holds_appends() && msg.origin != AppendOrigin::Coordinator {
             return self.hold_for_schema_check(msg, ctx);
         }

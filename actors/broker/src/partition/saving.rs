@@ -39,6 +39,11 @@ impl LedLog {
         self.view.limit(ottla_log::partition::Isolation::ReadCommitted)
     }
 
+    /// Whether the cleaner may remove records of the log.
+    pub(crate) fn is_cleaned(&self) -> bool {
+        self.spec.log.compact || self.cell.kept_jobs().is_some()
+    }
+
     /// Allows no further pass of the cleaner.
     pub(crate) fn stop_compaction(&self) {
         self.cell.high_watermark.holds.allow_compaction_below(Offset::ZERO);

@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicBool, AtomicI32};
 use arc_swap::ArcSwap;
 use ottla_config::{
     CompressionType, SchemaRules, Settings, TieringConfig, TopicConfig, delays_delivery,
-    is_fsync_enabled,
+    is_fsync_enabled, max_expired_bytes,
 };
 use ottla_log::partition::{IsrProposal, Leadership, PartitionRules, Writers};
 use ottla_log::storage::relocation::FutureLogSpec;
@@ -99,6 +99,8 @@ impl TopicSpec {
             // Retention would delete a coordinator's live state, whatever settings the topic has.
             (log.compact, log.delete) = (internal.is_compacted, false);
             log.segment_bytes = log.segment_bytes.min(MAX_INTERNAL_SEGMENT_BYTES);
+        } else {
+            log.max_expired_bytes = max_expired_bytes(settings, overrides, topic);
         }
         let records = PartitionLogRules {
             validation: Arc::new(validation_rules(topic, delays_delivery(overrides))),
@@ -145,6 +147,7 @@ impl PartitionSpec {
         log.tiered = Some(range);
         log.retention_ms = config.local_retention_ms;
         log.retention_bytes = config.local_retention_bytes;
+        log.max_expired_bytes = None;
         log.restored_ms = None;
         // The brokers' default policy may have changed since the topic's settings were validated.
         log.compact = false;
@@ -184,6 +187,7 @@ fn log_config(topic: &TopicConfig, fsync: bool) -> LogConfig {
         index_interval_bytes: size(topic.index_interval_bytes),
         retention_ms: topic.retention_ms,
         retention_bytes: topic.retention_bytes,
+        max_expired_bytes: None,
         restored_ms: None,
         tiered: None,
         file_delete_delay_ms: positive(topic.file_delete_delay_ms),
@@ -200,7 +204,7 @@ fn log_config(topic: &TopicConfig, fsync: bool) -> LogConfig {
     }
 }
 
-fn validation_rules(topic: &TopicConfig, has_delays: bool) -> ValidationRules {
+fn validation_rules(topic: &TopicConfig, checks_delays: bool) -> ValidationRules {
     let codec = |codec, level| TargetCompression::Codec(codec, level);
     let compression = match topic.compression_type {
         CompressionType::Producer => TargetCompression::Producer,
@@ -214,9 +218,8 @@ fn validation_rules(topic: &TopicConfig, has_delays: bool) -> ValidationRules {
         ottla_config::TimestampType::CreateTime => TimestampType::CreateTime,
         ottla_config::TimestampType::LogAppendTime => TimestampType::LogAppendTime,
     };
-    let expires = topic.cleanup_policy.delete && topic.retention_ms >= 0;
     ValidationRules {
-        max_delay_ms: has_delays.then_some(if expires { topic.retention_ms } else { i64::MAX }),
+        checks_delays,
         max_message_bytes: usize::try_from(topic.max_message_bytes).unwrap_or(0),
         compacted: topic.cleanup_policy.compact,
         timestamp_type,

@@ -105,7 +105,7 @@ async fn log(partitions: &Partitions, name: TopicPartition) -> Option<ReportedLo
     Some(ReportedLog {
         extent,
         is_tiered: spec.log.tiered.is_some(),
-        is_compacted: spec.log.compact,
+        is_compacted: spec.log.compact || partitions.kept_jobs(&name).is_some(),
     })
 }
 

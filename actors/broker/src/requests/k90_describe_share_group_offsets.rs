@@ -69,7 +69,9 @@ async fn serve(mut request: Request, body: DescribeShareGroupOffsetsRequest) {
         let count: usize = group.topics.iter().map(|topic| topic.partitions.len()).sum();
         let Some(reserved) = request.reserve(count * PARTITION_BYTES) else { return };
         request = reserved;
-        fill(&request.node, &mut group, body.is_forwarded).await;
+        if !body.only_topics {
+            fill(&request.node, &mut group, body.is_forwarded).await;
+        }
         if body.with_state && group.error_code == 0 {
             let bytes = add_state(&request, &mut group).await;
             let Some(reserved) = request.reserve(bytes) else { return };

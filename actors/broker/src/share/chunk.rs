@@ -226,8 +226,10 @@ impl Scanner {
         while !cursor.is_empty() && self.scan.runs.len() < SCAN_RUNS {
             let record = cursor.peek()?;
             if (self.scan.offsets.end..end).contains(&record.offset.0) {
-                // A malformed time was written before the topic checked them, and delays nothing.
-                let due = self.selection.by_time.then(|| deliver_at(record.headers()).ok()?);
+                let due = self
+                    .selection
+                    .by_time
+                    .then(|| deliver_at(record.headers()).unwrap_or(Some(Run::MALFORMED_TIME)));
                 let key = record.key.filter(|_| self.selection.by_key);
                 self.scan.push(Run {
                     offsets: record.offset.0..record.offset.0 + 1,

@@ -31,7 +31,7 @@ use letters::Letters;
 use memory::MemoryShare;
 pub(crate) use messages::Acknowledge;
 use messages::{Completed, Event, Inspect};
-use ottla_config::{Settings, ShareConfig, delays_delivery};
+use ottla_config::{Settings, ShareConfig, honours_delays, max_expired_bytes, topic_config};
 use ottla_coordinator::share_partition::{Rules, SharePartition, Slot};
 use ottla_coordinator::share_state::ShareKey;
 use ottla_log::partition::{Isolation, ReadView};
@@ -93,6 +93,8 @@ struct Env {
     slot: Slot,
     /// `ottla.share.memory.bytes`
     memory_budget: usize,
+    /// The topic's retention, unless it has none or waits for queues.
+    max_age_ms: Option<i64>,
     /// From the same image as `config`, so that it answers for exactly those settings.
     dead_letter_owner: Option<String>,
     /// The latest offset at the first attempt of the current load.
@@ -146,6 +148,7 @@ impl Env {
             backoff_ms: config.backoff_ms.into(),
             backoff_max_ms: config.backoff_max_ms.into(),
             max_delayed: config.max_delayed_records.try_into().unwrap_or(0),
+            max_age_ms: self.max_age_ms,
             has_dead_letters: config.dead_letter_topic.is_some(),
             max_bytes: self.memory_budget,
             slot: self.slot,
@@ -182,6 +185,7 @@ impl SharePartitionActor {
                 config,
                 slot: Slot::default(),
                 memory_budget: 0,
+                max_age_ms: None,
                 dead_letter_owner,
                 latest,
                 own,
@@ -232,10 +236,15 @@ impl SharePartitionActor {
             index: live_brokers(&image).filter(|id| *id < host.broker_id).count(),
             count: live_brokers(&image).count(),
         };
+        let topic_overrides = image.topic_config(&self.env.source.partition.topic);
+        let topic = topic_config(&settings, &topic_overrides);
+        let waits = max_expired_bytes(&settings, &topic_overrides, &topic).is_some();
+        let expires = topic.cleanup_policy.delete && topic.retention_ms >= 0 && !waits;
+        self.env.max_age_ms = expires.then_some(topic.retention_ms);
         let selection = Selection {
             isolation: Isolation::from_wire(self.env.config.read_committed.into()),
             by_key: self.env.config.order_by_key,
-            by_time: delays_delivery(&image.topic_config(&self.env.source.partition.topic)),
+            by_time: honours_delays(&overrides, &topic_overrides),
         };
         if std::mem::replace(&mut self.env.source.selection, selection) != selection {
             self.unload();

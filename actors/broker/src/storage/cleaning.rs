@@ -2,8 +2,10 @@
 //!
 //! Both wait in the log's queue, because on a slow disk a busy log is nearly always with a worker.
 
+use std::sync::atomic::Ordering;
+
 use actix::{Context, Handler, Message};
-use ottla_log::compaction::{Backlog, Candidate, Plan};
+use ottla_log::compaction::{Backlog, Candidate, Plan, QueueBacklog};
 use ottla_log::storage::StorageError;
 use ottla_runtime::{ReplyPort, now};
 use ottla_wire::base::Tick;
@@ -15,7 +17,7 @@ use super::{Slot, StorageActor, StorageDir};
 /// Gets the backlog of a log; `None` if it has none.
 pub(super) type BacklogPort = ReplyPort<Option<Candidate<LogId>>>;
 
-/// Sent by the cleaner to the storage actor: list the logs that may be compacted ones.
+/// Sent by the cleaner to the storage actor: list the logs that may need it.
 #[derive(Message)]
 #[rtype(result = "Vec<LogId>")]
 pub(crate) struct ListCompactedLogs;
@@ -47,13 +49,39 @@ impl Slot {
     }
 
     fn backlog(&mut self, dir: &StorageDir, now: Tick) -> Result<Backlog, StorageError> {
-        let is_compacted = self.log.log().config().compact;
-        let Some(high_watermark) = self.high_watermark.get().filter(|_| is_compacted) else {
-            return Ok(Backlog::default());
-        };
+        let Some(high_watermark) = self.high_watermark.get() else { return Ok(Backlog::default()) };
         let state = dir.log_dir().cleaner_state(self.log.log());
         let limit = self.high_watermark.holds.limit_compaction(high_watermark);
         Backlog::assess(&mut self.log, state, limit, now)
+    }
+
+    fn queue_backlog(&mut self, now: Tick) -> Result<QueueBacklog, StorageError> {
+        let high_watermark = self.high_watermark.get().unwrap_or_default();
+        QueueBacklog::assess(&mut self.log, &self.high_watermark.queues, high_watermark, now)
+    }
+
+    fn plan(&mut self, dir: &StorageDir, now: Tick) -> Result<Option<Plan>, StorageError> {
+        if !self.log.log().config().compact {
+            return self.queue_backlog(now)?.plan(&mut self.log, now);
+        }
+        let backlog = self.backlog(dir, now)?;
+        Plan::new(&mut self.log, &backlog, now)
+    }
+
+    /// Whether the log is compacted, or has expired records that a queue keeps.
+    fn may_need_cleaner(&self) -> bool {
+        self.log.log().config().compact || self.high_watermark.queues.is_holding()
+    }
+
+    /// A partition that is near its limit asks again at every survey, so that it soon takes records
+    /// again when the workers have caught up.
+    fn ask_if_nearly_full(&self, dir: &StorageDir) {
+        let queues = &self.high_watermark.queues;
+        let limit = self.log.log().config().max_expired_bytes;
+        if limit.is_some_and(|limit| queues.kept_bytes() > limit / 2) {
+            queues.ask();
+            dir.asks_about_queues.store(true, Ordering::Release);
+        }
     }
 }
 
@@ -63,16 +91,25 @@ impl StorageActor {
     pub(super) fn assess(&mut self, id: LogId, reply: BacklogPort) {
         let Some(slot) = self.slots.get_mut(id) else { return };
         let log = slot.log.log();
-        if !log.config().compact || self.dir.is_cleaning_paused(log.partition()) {
+        if !slot.may_need_cleaner() || self.dir.is_cleaning_paused(log.partition()) {
             return;
         }
-        let must_roll = log.is_active_older(now(), log.config().max_compaction_lag_ms);
+        let is_compacted = log.config().compact;
+        let mut must_roll =
+            is_compacted && log.is_active_older(now(), log.config().max_compaction_lag_ms);
         let must_flush = log.recovery_point() < log.active_base_offset();
-        if log.closed_segments().next().is_some()
+        if (log.closed_segments().next().is_some() || slot.high_watermark.queues.is_holding())
             && let Some(time) = slot.cleaning_time(&self.dir)
         {
             let (partition, bytes) = (log.partition().clone(), log.size_in_bytes());
-            let backlog = slot.backlog(&self.dir, time).unwrap_or_else(|_| Backlog::unknown(bytes));
+            let queue = slot.queue_backlog(time);
+            slot.ask_if_nearly_full(&self.dir);
+            must_roll |= queue.as_ref().is_ok_and(|it| it.must_roll);
+            let backlog = match is_compacted {
+                true => slot.backlog(&self.dir, time),
+                false => queue.map(|it| it.backlog),
+            };
+            let backlog = backlog.unwrap_or_else(|_| Backlog::unknown(bytes));
             self.handles.used(id, &mut self.slots);
             let has_work = backlog.due.is_some() || backlog.dirty_bytes > 0;
             reply.send(has_work.then_some(Candidate { partition, location: id, backlog }));
@@ -90,8 +127,7 @@ impl StorageActor {
         let slot = slot.filter(|slot| !self.dir.is_cleaning_paused(slot.log.log().partition()));
         let Some(slot) = slot else { return };
         let Some(time) = slot.cleaning_time(&self.dir) else { return };
-        let backlog = slot.backlog(&self.dir, time);
-        let plan = backlog.and_then(|backlog| Plan::new(&mut slot.log, &backlog, time));
+        let plan = slot.plan(&self.dir, time);
         let is_planned = matches!(plan, Ok(Some(_)));
         self.handles.used(id, &mut self.slots);
         if is_planned {
@@ -106,7 +142,7 @@ impl Handler<ListCompactedLogs> for StorageActor {
 
     fn handle(&mut self, _: ListCompactedLogs, _: &mut Context<Self>) -> Self::Result {
         let mut ids = self.slots.ids();
-        ids.retain(|id| self.slots.idle(*id).is_none_or(|slot| slot.log.log().config().compact));
+        ids.retain(|id| self.slots.idle(*id).is_none_or(|slot| slot.may_need_cleaner()));
         // The log of a hung disk would otherwise collect an assessment from every survey.
         ids.retain(|id| self.slots.queue(*id).is_some_and(|queue| !queue.has_assessment()));
         ids

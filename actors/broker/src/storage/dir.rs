@@ -51,6 +51,8 @@ pub(crate) struct StorageDir {
     offloaded: OffloadedLogs,
     damaged: Arc<DamagedLogs>,
     pub(super) leader_clocks: Arc<LeaderClocks>,
+    /// Whether a log has asked what its queues have finished since that was last looked into.
+    pub(crate) asks_about_queues: AtomicBool,
     offline_notified: AtomicBool,
     resigning: AtomicBool,
     watch: Mutex<Option<OfflineWatch>>,
@@ -81,6 +83,7 @@ impl StorageDir {
             offloaded: OffloadedLogs::default(),
             damaged,
             leader_clocks,
+            asks_about_queues: AtomicBool::new(false),
             offline_notified: AtomicBool::new(false),
             resigning: AtomicBool::new(false),
             watch: Mutex::default(),

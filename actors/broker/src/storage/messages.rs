@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicI32, AtomicI64, Ordering};
 
 use actix::Message;
+use ottla_log::compaction::QueueHold;
 use ottla_log::partition::{PartitionError, ReadPlan};
 use ottla_log::storage::{
     AppendContext, ColdRange, DeleteJob, FlushJob, Flushed, LogConfig, NextRead, OffsetQuery,
@@ -39,6 +40,8 @@ pub(crate) struct HighWatermark {
     leader: AtomicI32,
     /// The lower limits that a backup sets for retention and compaction.
     pub(crate) holds: Holds,
+    /// What the log's queues keep beyond its retention.
+    pub(crate) queues: Arc<QueueHold>,
 }
 
 impl HighWatermark {
@@ -51,6 +54,7 @@ impl HighWatermark {
             offset: AtomicI64::new(-1),
             leader: AtomicI32::new(-1),
             holds: Holds::none(),
+            queues: Arc::default(),
         })
     }
 

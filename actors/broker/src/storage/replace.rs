@@ -122,8 +122,10 @@ impl StorageActor {
 
 impl Slot {
     pub(super) fn roll_for_compaction(&mut self, now: Tick) -> Result<bool, StorageError> {
-        let lag_ms = self.log.log().config().max_compaction_lag_ms;
-        self.log.roll_if_older(now, lag_ms)
+        let config = self.log.log().config();
+        // Any other log is rolled only because its active segment has expired.
+        let age_ms = if config.compact { config.max_compaction_lag_ms } else { i64::MIN };
+        self.log.roll_if_older(now, age_ms)
     }
 }
 

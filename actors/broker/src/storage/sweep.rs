@@ -3,6 +3,7 @@
 
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use actix::Context;
@@ -33,8 +34,8 @@ pub(super) struct Sweep {
     pending: VecDeque<LogId>,
     /// The followers' logs whose leaders have deleted segments. They do not wait for a round.
     pub(super) trimmed: BTreeSet<LogId>,
-    /// The logs with segments below the start offset that retention could not delete yet, for
-    /// example before an fsync or an upload. They are tried again once `trimmed` is done.
+    /// The logs with segments that retention could not delete yet, for example before an fsync, an
+    /// upload or an answer about their queues. They are tried again once `trimmed` is done.
     held: BTreeSet<LogId>,
     /// The logs whose retention has waited for the cleaner or for a repair in this round.
     delayed: BTreeSet<LogId>,
@@ -209,7 +210,13 @@ impl StorageActor {
         if slot.log.log().is_retention_delayed() {
             self.sweep.delayed.insert(id);
         }
-        if retained.is_ok() && slot.has_obsolete_segment() {
+        let queues = &slot.high_watermark.queues;
+        if queues.is_asking() {
+            self.dir.asks_about_queues.store(true, Ordering::Release);
+        }
+        // A follower deletes nothing by age, and needs the answer only for the cleaner.
+        let awaits_answer = queues.is_check_pending() && slot.high_watermark.followed().is_none();
+        if retained.is_ok() && (awaits_answer || slot.has_obsolete_segment()) {
             self.sweep.held.insert(id);
         }
         let awaits_snapshot = slot.log.awaits_snapshot();
@@ -333,6 +340,9 @@ impl Slot {
         let is_disk_full = self.log.log().health().is_rejecting();
         let before = self.log.log().log_start_offset();
         let step_end = self.log.log().retention_step_end(Offset::ZERO).filter(|end| *end < limit);
+        let waits_for_queues = self.log.log().config().max_expired_bytes.is_some();
+        let finished_end = self.high_watermark.queues.retention_limit();
+        self.log.keep_unfinished_from(waits_for_queues.then_some(finished_end));
         let retained = self.log.apply_retention(now, step_end.unwrap_or(limit));
         let after = self.log.log().log_start_offset();
         if is_disk_full && after > before.max(unsaved) {
@@ -343,6 +353,12 @@ impl Slot {
             self.partition.notify(LogStartMoved(after));
         }
         let first = self.log.log().segment_base(Offset::ZERO);
-        retained.map(|_| step_end.is_some_and(|end| first >= end))
+        let has_more = step_end.is_some_and(|end| first >= end);
+        if !has_more {
+            let high = self.high_watermark.get().unwrap_or(limit);
+            let has_expired = waits_for_queues && self.log.log().may_have_expired(now, high);
+            self.high_watermark.queues.on_retention_checked(finished_end, has_expired);
+        }
+        retained.map(|_| has_more)
     }
 }

@@ -7,7 +7,7 @@ use actix::prelude::*;
 use futures_util::future::join_all;
 use ottla_bucket::tiering::{Retention, Wait, Waiting, next_range};
 use ottla_bucket::{LogKey, SavedLog};
-use ottla_config::{TieringConfig, topic_config};
+use ottla_config::{TieringConfig, delays_delivery, max_expired_bytes, topic_config};
 use ottla_log::partition::PartitionError;
 use ottla_log::storage::{LocalTier, age_limit};
 use ottla_metadata::{
@@ -17,10 +17,11 @@ use ottla_runtime::{
     Child, ExitNotice, LastResort, ReplyPort, Route, Supervisor, monotonic_ms, now, run_later,
     timeout,
 };
-use ottla_wire::base::{LeaderEpoch, Offset, TopicPartition};
+use ottla_wire::base::{LeaderEpoch, Offset, TopicId, TopicPartition};
 
 use super::{TierHandles, setting};
 use crate::controller::{BrokerRequest, CONTROL_CORE};
+use crate::expiry::{QueueFinder, Readers};
 use crate::partition::{BucketTask, RaiseTieredStart, ReadLocalTier, TierUsage};
 
 /// The logs that are examined at once, so that thousands do not stall their cores.
@@ -159,6 +160,11 @@ async fn review_topic(
         },
         false => Retention { ms: -1, bytes: -1 },
     };
+    let mut queues = max_expired_bytes(&settings, &overrides, &config).map(|_| TopicQueues {
+        finder: &handles.queues,
+        has_delays: delays_delivery(&overrides),
+        readers: None,
+    });
     let led = topic.partitions.iter().zip(0..).filter(|(it, _)| it.leader == handles.broker_id);
     let led: Vec<(i32, LeaderEpoch)> = led.map(|(it, index)| (index, it.leader_epoch)).collect();
     let mut usage = TierUsage { topic: Arc::clone(&topic.name), ..TierUsage::default() };
@@ -198,7 +204,15 @@ async fn review_topic(
             // Without backup, the copy from an earlier period of tiering is about to be removed.
             let has_old_copy = saved.is_some() && !settings.is_backup_enabled();
             let range = match before {
-                Some(range) => next_range(range, &local, saved, retention, offloads, now().wall_ms),
+                Some(range) => {
+                    let next = |it| next_range(range, &local, saved, it, offloads, now().wall_ms);
+                    let ageless = next(Retention { ms: -1, ..retention });
+                    let mut start = next(retention).start;
+                    if let Some(queues) = queues.as_mut().filter(|_| start > ageless.start) {
+                        start = start.min(queues.finished_end(topic_id, &name(partition)).await);
+                    }
+                    TieredRange { start: ageless.start.max(start), end: ageless.end.max(start) }
+                }
                 None if may_begin && !has_old_copy => TieredRange::empty_at(local.start),
                 None => continue,
             };
@@ -210,6 +224,28 @@ async fn review_topic(
         }
     }
     (!led.is_empty()).then_some(usage)
+}
+
+/// The queues of one topic, which are looked for when its first partition has expired records.
+struct TopicQueues<'a> {
+    finder: &'a QueueFinder,
+    has_delays: bool,
+    readers: Option<Result<Readers, String>>,
+}
+
+impl TopicQueues<'_> {
+    /// The offset below which no queue waits for a partition's records; 0 while that is unknown.
+    async fn finished_end(&mut self, topic_id: TopicId, partition: &TopicPartition) -> Offset {
+        if self.readers.is_none() {
+            self.readers = Some(self.finder.readers(self.has_delays).await);
+        }
+        let Some(Ok(readers)) = &self.readers else { return Offset::ZERO };
+        match self.finder.unfinished(readers, topic_id, partition).await {
+            Ok(Some(unfinished)) => unfinished.first(),
+            Ok(None) => Offset(i64::MAX),
+            Err(_) => Offset::ZERO,
+        }
+    }
 }
 
 /// `copied` is the tiered range, unless copying is disabled.

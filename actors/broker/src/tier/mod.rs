@@ -19,6 +19,7 @@ use ottla_runtime::{Supervisor, machine_memory};
 use ottla_wire::base::BrokerId;
 
 use crate::controller::ControllerHandle;
+use crate::expiry::QueueFinder;
 use crate::partition::Partitions;
 
 /// What the actors of tiered storage use.
@@ -30,6 +31,7 @@ pub(crate) struct TierHandles {
     pub(crate) partitions: Arc<Partitions>,
     pub(crate) controller: ControllerHandle,
     pub(crate) bucket: Bucket,
+    pub(crate) queues: QueueFinder,
 }
 
 impl TierHandles {

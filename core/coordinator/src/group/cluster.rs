@@ -33,6 +33,10 @@ pub trait Cluster: Send + Sync {
 
     /// The group's setting `name`, or else the broker's `group.<name>` if that is set explicitly.
     fn setting(&self, group: &str, name: &str) -> Option<i64>;
+
+    /// Whether the log of a partition may still reach back to `offset`. A first call may say so
+    /// only because it does not know better yet.
+    fn is_within_log(&self, topic: &str, partition: i32, offset: i64) -> bool;
 }
 
 impl fmt::Debug for dyn Cluster {
@@ -63,5 +67,9 @@ impl Cluster for EmptyCluster {
 
     fn setting(&self, _: &str, _: &str) -> Option<i64> {
         None
+    }
+
+    fn is_within_log(&self, _: &str, _: i32, _: i64) -> bool {
+        false
     }
 }

@@ -23,8 +23,8 @@ use super::transactions::Guards;
 use super::writes::Writes;
 use super::{
     Assignor, Call, Cluster, CommittedOffset, Effect, Event, GroupId, GroupRecord, GroupType,
-    MemberId, MemberMemory, OffsetKey, Outputs, PendingWrite, RecordError, Request, Response,
-    TopicChange,
+    MemberId, MemberMemory, OffsetKey, OffsetMemory, Outputs, PendingWrite, RecordError, Request,
+    Response, TopicChange,
 };
 use crate::runtime::{Coordinator, EncodedRecord, Origin, PartialWrite, Sequence, Waiter};
 
@@ -46,6 +46,9 @@ pub struct GroupSettings {
     pub offset_metadata_max_bytes: usize,
     /// `offsets.retention.minutes`, in milliseconds
     pub offsets_retention_ms: i64,
+    /// Whether an offset outlasts that time while it lies within its log, as it does unless the
+    /// time was set
+    pub keeps_offsets_within_log: bool,
     /// `offsets.retention.check.interval.ms`
     pub retention_check_interval_ms: u64,
     /// `group.consumer.assignors`; the first is the default
@@ -57,7 +60,7 @@ pub struct GroupSettings {
 }
 
 impl Default for GroupSettings {
-    /// Kafka's defaults.
+    /// The defaults.
     fn default() -> Self {
         Self {
             min_session_timeout_ms: 6_000,
@@ -66,6 +69,7 @@ impl Default for GroupSettings {
             initial_rebalance_delay_ms: 3_000,
             offset_metadata_max_bytes: 4_096,
             offsets_retention_ms: 10_080 * 60_000,
+            keeps_offsets_within_log: true,
             retention_check_interval_ms: 600_000,
             assignors: &[Assignor::Uniform, Assignor::Range],
             may_upgrade: true,
@@ -114,6 +118,7 @@ pub struct GroupCoordinator {
     pub(super) pending_members: PendingMembers,
     /// The memory accounting for members, shared by all coordinators of the broker.
     pub(super) held: MemberMemory,
+    pub(super) offset_memory: OffsetMemory,
     /// Committed offsets of deleted topics whose tombstones could not be written; retried at the
     /// next check for expired offsets.
     pub(super) purge_retries: Vec<(OffsetKey, CommittedOffset)>,
@@ -138,6 +143,7 @@ impl GroupCoordinator {
             foreign: ForeignRecords::default(),
             pending_members: PendingMembers::default(),
             held: MemberMemory::default(),
+            offset_memory: OffsetMemory::default(),
             purge_retries: Vec::new(),
         }
     }
@@ -146,6 +152,13 @@ impl GroupCoordinator {
     #[must_use]
     pub fn with_member_memory(mut self, held: MemberMemory) -> Self {
         self.held = held;
+        self
+    }
+
+    /// Makes the coordinator count its offsets against a shared budget.
+    #[must_use]
+    pub fn with_offset_memory(mut self, memory: OffsetMemory) -> Self {
+        self.offset_memory = memory;
         self
     }
 

@@ -1,9 +1,12 @@
 //! Removes offsets that have expired (KIP-211) or belong to deleted topics.
+//!
+//! A group that loses its offset skips the records behind it. So unless the retention was set, an
+//! offset outlasts it while it lies within its log, and while the broker has the memory for it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use ottla_wire::base::{COPIED_OFFSET_EPOCH, Tick, TopicId, TopicName};
+use ottla_wire::base::{Bug, COPIED_OFFSET_EPOCH, Tick, TopicId, TopicName};
 
 use super::coordinator::Timer;
 use super::offsets::tombstone;
@@ -24,26 +27,49 @@ impl GroupCoordinator {
         let next = now.monotonic_ms.saturating_add(self.settings.retention_check_interval_ms);
         self.timers.insert(next, Timer::Expiry);
         self.retry_purges(out);
+        let evicted = self.groups_beyond_budget(now);
         let ids: Vec<GroupId> = self.groups.keys().cloned().collect();
         for id in ids {
             // Skip a group with pending writes, since its offsets may be about to change; the next
             // expiry check covers it.
             if !self.writes.is_busy(&id) {
-                self.expire_group(now, &id, out);
+                self.expire_classic(now, &id, evicted.contains(&id), out);
             }
         }
         // A share group's progress is not in offsets, and does not expire.
         for id in [GroupType::Consumer, GroupType::Streams].map(|it| self.ids_of(it)).concat() {
             if !self.writes.is_busy(&id) {
-                self.expire_modern(now, &id, out);
+                self.expire_modern(now, &id, evicted.contains(&id), out);
             }
         }
     }
 
-    fn expire_modern(&mut self, now: Tick, id: &GroupId, out: &mut Outputs) {
+    /// The groups whose offsets no longer outlast the retention, because the broker has too many.
+    /// Those that have committed nothing for the longest time come first.
+    fn groups_beyond_budget(&mut self, now: Tick) -> BTreeSet<GroupId> {
+        let partitions = self.offsets.by_group.values().flat_map(BTreeMap::values);
+        let mut excess = self.offset_memory.update(partitions.map(BTreeMap::len).sum());
+        let mut evicted = BTreeSet::new();
+        if excess == 0 {
+            return evicted;
+        }
+        let mut groups = Vec::from_iter(&self.offsets.by_group);
+        groups.sort_by_cached_key(|(_, topics)| {
+            topics.values().flat_map(BTreeMap::values).map(|it| it.commit_timestamp).max()
+        });
+        for (id, _) in groups {
+            if excess == 0 {
+                break;
+            }
+            excess = excess.saturating_sub(self.expired(now, id, true).0.len());
+            evicted.insert(Arc::clone(id));
+        }
+        evicted
+    }
+
+    fn expire_modern(&mut self, now: Tick, id: &GroupId, is_evicted: bool, out: &mut Outputs) {
         let Some(slot) = self.modern.get(id) else { return };
-        let rule = slot.group.emptied_at().map_or(ExpiryRule::Committed, ExpiryRule::Unused);
-        let (records, all) = self.expired(now, id, Some(rule));
+        let (records, all) = self.expired(now, id, is_evicted);
         let delete = all && slot.group.check_delete().is_ok() && !self.has_pending_offsets(id);
         if !delete && records.is_empty() {
             return;
@@ -56,8 +82,12 @@ impl GroupCoordinator {
     }
 
     pub(super) fn expire_group(&mut self, now: Tick, id: &GroupId, out: &mut Outputs) {
+        self.expire_classic(now, id, false, out);
+    }
+
+    fn expire_classic(&mut self, now: Tick, id: &GroupId, is_evicted: bool, out: &mut Outputs) {
         let Some(group) = self.groups.get(id) else { return };
-        let (mut records, all) = self.expired(now, id, ExpiryRule::of(group));
+        let (mut records, all) = self.expired(now, id, is_evicted);
         let unused = group.is(GroupState::Empty) && group.pending_join.is_empty();
         // A group of an unsupported type may have members that are unknown here.
         let delete = all && unused && !self.foreign.has(id) && !self.has_pending_offsets(id);
@@ -76,23 +106,27 @@ impl GroupCoordinator {
     }
 
     /// Returns tombstones for the expired offsets, and whether all offsets expired.
-    fn expired(
-        &self,
-        now: Tick,
-        id: &GroupId,
-        rule: Option<ExpiryRule>,
-    ) -> (Vec<GroupRecord>, bool) {
+    fn expired(&self, now: Tick, id: &GroupId, is_evicted: bool) -> (Vec<GroupRecord>, bool) {
         let Some(topics) = self.offsets.of_group(id) else { return (Vec::new(), true) };
-        let Some(rule) = rule else { return (Vec::new(), false) };
+        let Some(rule) = self.expiry_rule(id) else { return (Vec::new(), false) };
         let retention = self.settings.offsets_retention_ms;
+        let keeps_within_log = self.settings.keeps_offsets_within_log
+            && !is_evicted
+            && !Bug::OffsetExpiresWithinLog.is_planted();
         let mut records = Vec::new();
         let mut all = true;
         for (topic, partitions) in topics {
             let subscribed = self.is_subscribed(id, topic);
             for (partition, offset) in partitions {
+                let is_needed = || {
+                    keeps_within_log
+                        && offset.expire_timestamp.is_none()
+                        && self.cluster.is_within_log(topic, *partition, offset.offset)
+                };
                 // A tombstone would also remove the offset of an open transaction.
                 if !subscribed
                     && rule.is_expired(offset, now.wall_ms, retention)
+                    && !is_needed()
                     && !self.pending_offsets.contains(id, topic, *partition)
                 {
                     records.push(tombstone(id, topic, *partition));
@@ -102,6 +136,16 @@ impl GroupCoordinator {
             }
         }
         (records, all)
+    }
+
+    /// `None` if the group's offsets do not age in its present state.
+    fn expiry_rule(&self, id: &GroupId) -> Option<ExpiryRule> {
+        match self.modern.get(id) {
+            Some(slot) => {
+                Some(slot.group.emptied_at().map_or(ExpiryRule::Committed, ExpiryRule::Unused))
+            }
+            None => ExpiryRule::of(self.groups.get(id)?),
+        }
     }
 
     /// Removes the offsets of deleted topics, in each group after its pending writes.

@@ -28,6 +28,7 @@ mod leave;
 mod member_memory;
 mod membership;
 mod modern;
+mod offset_memory;
 mod offsets;
 mod pending_members;
 mod pending_offsets;
@@ -58,6 +59,7 @@ pub use engine_run::EngineRun;
 pub use expiry::COPY_RENEWAL_MS;
 pub use lag::{Aborted, Lag, LagOffsets, Scan};
 pub use member_memory::MemberMemory;
+pub use offset_memory::OffsetMemory;
 pub use records::{
     CommittedOffset, GroupMetadata, GroupRecord, MemberMetadata, OffsetKey, RecordError,
 };

@@ -20,11 +20,14 @@ pub enum Reason {
     DeliveryLimit,
     /// Retention, compaction or DeleteRecords has removed it.
     Deleted,
+    /// Its time of delivery is malformed, or too far ahead.
+    InvalidDelay,
 }
 
 impl Reason {
     /// All reasons, in the order of the counts in [`Exits`].
-    pub const ALL: [Self; 3] = [Self::Rejected, Self::DeliveryLimit, Self::Deleted];
+    pub const ALL: [Self; 4] =
+        [Self::Rejected, Self::DeliveryLimit, Self::Deleted, Self::InvalidDelay];
 
     /// The value of a metric's label.
     #[must_use]
@@ -33,6 +36,7 @@ impl Reason {
             Self::Rejected => "rejected",
             Self::DeliveryLimit => "delivery_limit",
             Self::Deleted => "deleted",
+            Self::InvalidDelay => "invalid_delay",
         }
     }
 
@@ -43,6 +47,10 @@ impl Reason {
             Self::Rejected => "rejected by a consumer",
             Self::DeliveryLimit => "delivery limit reached",
             Self::Deleted => "deleted from the log",
+            Self::InvalidDelay => {
+                "ottla.deliver.at is not a time in milliseconds within 400 days and within the \
+                 topic's own retention"
+            }
         }
     }
 }
@@ -53,9 +61,9 @@ pub struct Exits {
     /// The accepted records.
     pub accepted: i64,
     /// The records with a dead letter, by [`Reason`].
-    pub dead_lettered: [i64; 3],
+    pub dead_lettered: [i64; Reason::ALL.len()],
     /// The records without one, by [`Reason`].
-    pub dropped: [i64; 3],
+    pub dropped: [i64; Reason::ALL.len()],
 }
 
 impl Exits {

@@ -39,6 +39,8 @@ pub struct Rules {
     pub backoff_max_ms: i64,
     /// The number of delayed records at which the scan stops.
     pub max_delayed: usize,
+    /// The age at which the topic deletes a record whether or not it is finished.
+    pub max_age_ms: Option<i64>,
     /// Whether a record needs a dead letter before it is archived.
     pub has_dead_letters: bool,
     /// The memory at which the scan stops.

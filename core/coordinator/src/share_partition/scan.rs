@@ -18,10 +18,16 @@ pub struct Run {
     pub offsets: Range<i64>,
     /// The timestamp of the first.
     pub timestamp: i64,
-    /// The Unix time in milliseconds before which the record is not delivered, or 0.
+    /// The Unix time in milliseconds before which the record is not delivered, 0, or
+    /// [`Self::MALFORMED_TIME`].
     pub due_ms: i64,
     /// The hash of the key, if the group orders by key. Keys that collide share one order.
     pub key: Option<NonZeroU32>,
+}
+
+impl Run {
+    /// The [`Self::due_ms`] of a record whose header is not a time.
+    pub const MALFORMED_TIME: i64 = -1;
 }
 
 /// What a part of the log holds.
@@ -64,6 +70,9 @@ pub struct Wanted {
 
 /// The number of consecutive records below which a read is sparse.
 const SPARSE: i64 = 16;
+
+/// The longest delay: a year, with room for a reminder that is set somewhat earlier.
+const MAX_DELAY_MS: i64 = 400 * 86_400_000;
 
 /// The most unfinished records that are scanned for statistics.
 const SAMPLE: i64 = 1_000;
@@ -159,6 +168,7 @@ impl SharePartition {
                 _ if stored.is_some_and(|it| it.state == DeliveryState::Archiving) => {
                     // The reason is not stored.
                     let reason = match deliveries {
+                        0 if run.is_some() => Reason::InvalidDelay,
                         0 => Reason::Deleted,
                         _ if deliveries < self.rules.delivery_limit => Reason::Rejected,
                         _ => Reason::DeliveryLimit,
@@ -178,6 +188,10 @@ impl SharePartition {
 
     fn admit(&mut self, now: Tick, span: Span, run: &Run, backoff_until_ms: i64) {
         let due_ms = if Bug::DelayIgnored.is_planted() { 0 } else { run.due_ms };
+        // Without a dead letter the record would be lost, so it then waits or runs as it can.
+        if span.deliveries == 0 && self.rules.has_dead_letters && !self.can_wait_for(now, run) {
+            return self.give_up(span, Reason::InvalidDelay);
+        }
         if due_ms > now.wall_ms && span.deliveries == 0 {
             return self.delayed.push(span.first, run.key, due_ms);
         }
@@ -186,6 +200,15 @@ impl SharePartition {
         // The clock that timed the backoff may have been ahead of this one.
         let left_ms = backoff_until_ms.saturating_sub(now.wall_ms).min(self.pause_ms(&span));
         self.enqueue(now, span, now.monotonic_ms.saturating_add_signed(left_ms));
+    }
+
+    /// Whether the record's time of delivery is valid, and the topic keeps the record until then.
+    fn can_wait_for(&self, now: Tick, run: &Run) -> bool {
+        let written_ms = if run.timestamp < 0 { now.wall_ms } else { run.timestamp };
+        let kept_until_ms =
+            self.rules.max_age_ms.map_or(i64::MAX, |age_ms| written_ms.saturating_add(age_ms));
+        let latest_ms = kept_until_ms.clamp(now.wall_ms, now.wall_ms.saturating_add(MAX_DELAY_MS));
+        (0..=latest_ms).contains(&run.due_ms)
     }
 
     /// Moves the scan over stored ranges that need no read.

@@ -2,7 +2,10 @@
 
 use bytes::{Buf, BufMut, Bytes};
 
-use super::Exits;
+use super::{Exits, Reason};
+
+/// The reasons whose counts lie in the middle of the encoding. Those of the others are at its end.
+const FIRST_REASONS: usize = 3;
 
 /// The state of one share partition in figures.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -42,11 +45,15 @@ impl QueueStatistics {
         bytes.put_u32(error.len() as u32);
         bytes.put_slice(error.as_bytes());
         let Exits { accepted, dead_lettered, dropped } = self.exits;
-        for number in [self.dropped_at_ms, accepted].into_iter().chain(dead_lettered).chain(dropped)
-        {
-            bytes.put_i64(number);
+        let first = dead_lettered[..FIRST_REASONS].iter().chain(&dropped[..FIRST_REASONS]);
+        for number in [&self.dropped_at_ms, &accepted].into_iter().chain(first) {
+            bytes.put_i64(*number);
         }
         bytes.put_u8(self.is_stalled.into());
+        for reason in FIRST_REASONS..Reason::ALL.len() {
+            bytes.put_i64(dead_lettered[reason]);
+            bytes.put_i64(dropped[reason]);
+        }
         bytes.into()
     }
 
@@ -71,9 +78,13 @@ impl QueueStatistics {
         let mut number = || bytes.try_get_i64().unwrap_or(0);
         statistics.dropped_at_ms = number();
         statistics.exits.accepted = number();
-        statistics.exits.dead_lettered.fill_with(&mut number);
-        statistics.exits.dropped.fill_with(number);
+        statistics.exits.dead_lettered[..FIRST_REASONS].fill_with(&mut number);
+        statistics.exits.dropped[..FIRST_REASONS].fill_with(number);
         statistics.is_stalled = bytes.try_get_u8().is_ok_and(|flag| flag != 0);
+        for reason in FIRST_REASONS..Reason::ALL.len() {
+            statistics.exits.dead_lettered[reason] = bytes.try_get_i64().unwrap_or(0);
+            statistics.exits.dropped[reason] = bytes.try_get_i64().unwrap_or(0);
+        }
         Some(statistics)
     }
 }

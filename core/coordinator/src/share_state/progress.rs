@@ -1,5 +1,7 @@
 //! How far a share group has come in a partition, in the form in which mirrors compare and copy it.
 
+use std::ops::Range;
+
 use bytes::{Buf, Bytes};
 use ottla_wire::base::Offset;
 
@@ -37,6 +39,12 @@ impl Progress {
     #[must_use]
     pub fn start_offset(&self) -> Offset {
         self.start_offset
+    }
+
+    /// The finished offsets after the start offset, in ascending order.
+    pub fn finished(&self) -> impl Iterator<Item = Range<i64>> {
+        let finished = self.ranges.iter().filter(|range| range.state.is_finished());
+        finished.map(|range| range.first.0..range.last.0 + 1)
     }
 
     /// The progress after the work of both.

@@ -2,6 +2,7 @@
 
 use ottla_wire::base::{HashMap, Offset, ProducerId, Tick};
 
+use super::queue_hold::Jobs;
 use crate::partition::LastRecord;
 use crate::storage::{
     AbortedIndex, CleanerState, PartitionLog, RetentionHold, SegmentInfo, SegmentSnapshot,
@@ -95,6 +96,19 @@ impl Backlog {
         Self { due: Some(Due::DirtyRatio), dirty_bytes: bytes, ..Self::default() }
     }
 
+    /// The backlog of a queue's expired segments, which have `bytes` and end at `end`. Its pass
+    /// maps no keys.
+    pub(super) fn of_queue(kept_bytes: u64, bytes: u64, end: Offset, is_due: bool) -> Self {
+        Self {
+            due: is_due.then_some(Due::DirtyRatio),
+            clean_bytes: kept_bytes,
+            dirty_bytes: bytes - kept_bytes,
+            overdue_ms: 0,
+            first_dirty: end,
+            end,
+        }
+    }
+
     /// The dirty share of the segments that may be compacted, from 0 to 1.
     #[must_use]
     pub fn dirty_ratio(&self) -> f64 {
@@ -113,6 +127,8 @@ pub struct Plan {
     pub(super) aborted: AbortedIndex,
     pub(super) producers: HashMap<ProducerId, LastRecord>,
     pub(super) now_ms: i64,
+    /// What stays in the log of a queue, whose records do not supersede each other.
+    pub(super) jobs: Option<Jobs>,
 }
 
 impl Plan {
@@ -136,6 +152,7 @@ impl Plan {
             aborted: log.aborted_index(first.base_offset, backlog.end)?,
             producers: log.last_records_of_active_producers(),
             now_ms: now.wall_ms,
+            jobs: None,
             snapshot,
         }))
     }

@@ -9,10 +9,14 @@
 //!   is open in no producer snapshot.
 //! - A batch without records goes, unless it carries an active producer's state or is the last of
 //!   the range, where it tells readers and followers how far the offsets reach.
+//! - In the log of a queue, keys do not matter: a record stays if it is unfinished.
+
+use std::sync::Arc;
 
 use ottla_wire::base::{Bug, HashMap, HashSet, Offset, ProducerId};
 use ottla_wire::record::{Batch, BatchHeader, Marker, UnpackedBatch};
 
+use super::Unfinished;
 use super::cursor::{Records, Unpacker};
 use super::key_map::{HashedRecord, KeyMap, Survivors};
 use crate::partition::LastRecord;
@@ -31,6 +35,8 @@ pub(super) struct Rules {
     /// Whether tombstones and markers may go once their horizon has passed.
     pub(super) may_expire: bool,
     pub(super) producers: HashMap<ProducerId, LastRecord>,
+    /// The records that stay, if the log is that of a queue.
+    pub(super) unfinished: Option<Arc<Unfinished>>,
 }
 
 impl Rules {
@@ -177,6 +183,8 @@ impl Filter {
             self.judge_control(batch, unpacker)?
         } else if place.is_aborted {
             Verdict::Drop
+        } else if let Some(unfinished) = self.rules.unfinished.clone() {
+            self.judge_jobs(batch, &unfinished, unpacker)?
         } else {
             self.judge_data(batch, unpacker)?
         };
@@ -207,6 +215,28 @@ impl Filter {
         self.keep.clear();
         self.keep.push(true);
         Ok(Verdict::Rewrite { unpacked: unpacker.unpack(batch)?, delete_horizon_ms })
+    }
+
+    fn judge_jobs<'a>(
+        &mut self,
+        batch: Batch<'a>,
+        unfinished: &Unfinished,
+        unpacker: &mut Unpacker,
+    ) -> Result<Verdict<'a>, Problem> {
+        let header = &batch.header;
+        // The header of an old compressed message does not have its first offset.
+        if !header.is_wrapper() && unfinished.count(header.base_offset..header.next_offset()) == 0 {
+            return Ok(Verdict::Drop);
+        }
+        let unpacked = unpacker.unpack(batch)?;
+        let (mut records, mut tally) = (Records::new(&unpacked, header), Tally::default());
+        self.keep.clear();
+        while let Some(record) = records.next_record()? {
+            let is_unfinished = unfinished.count(record.offset..record.offset.plus(1)) > 0;
+            self.keep.push(tally.count(is_unfinished, false));
+        }
+        let delete_horizon_ms = header.delete_horizon_ms();
+        Ok(self.as_whole(header, tally).unwrap_or(Verdict::Rewrite { unpacked, delete_horizon_ms }))
     }
 
     fn judge_data<'a>(

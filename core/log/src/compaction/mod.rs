@@ -13,6 +13,9 @@
 //! A pass changes no file of the log. It hands each group of rewritten segments to the log's owner
 //! as a `Replacement`, oldest first, so after any interruption a value is gone before its tombstone
 //! and aborted data before its marker.
+//!
+//! The same passes drop the finished jobs that a queue would keep beyond its retention; see
+//! [`QueueBacklog`].
 
 mod backlog;
 mod cursor;
@@ -22,18 +25,24 @@ mod key_map;
 mod mapping;
 mod output;
 mod pass;
+mod queue_backlog;
+mod queue_hold;
 mod rewriting;
 mod scheduler;
 mod throttle;
 mod transactions;
+mod unfinished;
 
 pub use backlog::{Backlog, Due, Plan};
 pub use error::CleanError;
 pub use pass::{Limits, Pass, PassStats, Step};
+pub use queue_backlog::QueueBacklog;
+pub use queue_hold::QueueHold;
 pub use scheduler::{
     Candidate, Failure, Outcome, Scheduler, SchedulerOutput, SchedulerRules, Summary,
 };
 pub use throttle::Throttle;
+pub use unfinished::Unfinished;
 
 #[cfg(test)]
 mod tests;

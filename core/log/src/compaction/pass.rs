@@ -1,11 +1,14 @@
 //! One pass of the cleaner over one log, as a sequence of short blocking steps.
 
+use std::sync::Arc;
+
 use ottla_wire::base::{HashMap, Offset, ProducerId};
 
 use super::cursor::{Cursor, ReadBuffer};
 use super::filter::{Filter, Rules};
 use super::key_map::{KeyMap, KeyMapSize};
 use super::mapping::Mapping;
+use super::queue_hold::Jobs;
 use super::rewriting::Rewriting;
 use super::transactions::Aborted;
 use super::{CleanError, Plan};
@@ -87,6 +90,7 @@ pub struct Pass {
     end: Offset,
     now_ms: i64,
     producers: HashMap<ProducerId, LastRecord>,
+    jobs: Option<Jobs>,
     phase: Phase,
 }
 
@@ -94,7 +98,7 @@ impl Pass {
     /// Prepares a pass. Memory is allocated and files are opened only by its steps.
     #[must_use]
     pub fn new(plan: Plan, limits: Limits) -> Self {
-        let Plan { snapshot, hold, first_dirty, end, aborted, producers, now_ms } = plan;
+        let Plan { snapshot, hold, first_dirty, end, aborted, producers, now_ms, jobs } = plan;
         let source = Source {
             snapshot,
             hold,
@@ -103,7 +107,7 @@ impl Pass {
             stats: PassStats::default(),
             current: None,
         };
-        Self { source, limits, first_dirty, end, now_ms, producers, phase: Phase::Starting }
+        Self { source, limits, first_dirty, end, now_ms, producers, jobs, phase: Phase::Starting }
     }
 
     /// The work done so far.
@@ -139,6 +143,7 @@ impl Pass {
             Phase::Rewriting(mut rewriting) => {
                 step = rewriting.step(&mut self.source)?;
                 if matches!(step, Step::Done(_)) {
+                    self.jobs.iter().for_each(|jobs| jobs.on_pass_completed(self.end));
                     Phase::Ended
                 } else {
                     Phase::Rewriting(rewriting)
@@ -168,6 +173,7 @@ impl Pass {
             delete_retention_ms: snapshot.config().delete_retention_ms,
             may_expire: self.limits.may_expire,
             producers: std::mem::take(&mut self.producers),
+            unfinished: self.jobs.as_ref().map(|jobs| Arc::clone(&jobs.unfinished)),
         };
         let count = snapshot.segments().partition_point(|it| it.base_offset < mapping.end);
         Rewriting::new(Filter::new(rules, mapping.keys), &snapshot.segments()[..count])

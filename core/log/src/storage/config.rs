@@ -19,6 +19,8 @@ pub struct LogConfig {
     pub retention_ms: i64,
     /// `retention.bytes`: how many bytes are retained; -1 means no limit.
     pub retention_bytes: i64,
+    /// `ottla.queue.max.expired.bytes`; `None` if deletion by age does not wait for queues.
+    pub max_expired_bytes: Option<u64>,
     /// When the log came back from a backup. Its records count as no older than that.
     pub restored_ms: Option<i64>,
     /// The tiered range. With one, the two retention settings are the local ones, and delete
@@ -76,6 +78,7 @@ impl Default for LogConfig {
             index_interval_bytes: 4096,
             retention_ms: 604_800_000,
             retention_bytes: -1,
+            max_expired_bytes: None,
             restored_ms: None,
             tiered: None,
             file_delete_delay_ms: 60_000,

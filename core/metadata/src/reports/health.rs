@@ -75,6 +75,8 @@ pub enum ProblemKind {
     LostRecords,
     /// A log directory rejects records.
     DiskFull,
+    /// A queue is near the limit of what it keeps beyond the retention, or has reached it.
+    QueueFull,
     /// The broker does not serve partitions that it leads.
     NotServing,
     /// A move, a mirror or a recovery waits for disk space.
@@ -98,6 +100,7 @@ impl ProblemKind {
             Self::Bucket => "bucket",
             Self::LostRecords => "lost_records",
             Self::DiskFull => "disk_full",
+            Self::QueueFull => "queue_full",
             Self::NotServing => "not_serving",
             Self::CopyPaused => "copy_paused",
             Self::SetAside => "set_aside",

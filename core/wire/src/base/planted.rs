@@ -159,11 +159,17 @@ pub enum Bug {
     JournalReusedEarly,
     /// A reassignment drops a former leader before its successor has synced.
     DroppedBeforeSuccessorSynced,
+    /// Retention does not wait for the unfinished jobs of a queue.
+    WaitingJobExpires,
+    /// Retention does not wait for dead letters that nobody has redriven.
+    DeadLetterExpires,
+    /// The offset of an idle group expires although the log still has its records.
+    OffsetExpiresWithinLog,
 }
 
 impl Bug {
     /// All bugs.
-    pub const ALL: [Self; 76] = [
+    pub const ALL: [Self; 79] = [
         Self::ReadTruncatesLog,
         Self::GapEndsLog,
         Self::RecoveryTruncatesTooMuch,
@@ -240,6 +246,9 @@ impl Bug {
         Self::ReplayAfterTruncation,
         Self::JournalReusedEarly,
         Self::DroppedBeforeSuccessorSynced,
+        Self::WaitingJobExpires,
+        Self::DeadLetterExpires,
+        Self::OffsetExpiresWithinLog,
     ];
 
     /// Whether this bug is enabled on the current thread.

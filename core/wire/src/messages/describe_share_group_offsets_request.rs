@@ -7,6 +7,8 @@ crate::flexible_structs! {
         groups: Vec<DescribeShareGroupOffsetsRequestGroup>;
         // Set by a broker that asks the leader of the partitions.
         is_forwarded: bool, tag 1000;
+        // Set by a broker that needs only the group's topics, and must not load its partitions.
+        only_topics: bool, tag 1001;
         // Set by a mirror, which asks for the start offsets that it has set itself.
         only_copied: bool, tag 1040;
         // Set by a mirror, which also copies the ranges and the owner of the dead letters.

@@ -55,15 +55,6 @@ pub enum InvalidRecord {
         /// The record's index in the batch, from 0.
         index: i32,
     },
-    /// Retention may delete the record before it is due.
-    DelayTooLong {
-        /// The record's index in the batch, from 0.
-        index: i32,
-        /// The requested time of delivery.
-        due: i64,
-        /// The latest allowed time of delivery.
-        latest: i64,
-    },
 }
 
 impl InvalidRecord {
@@ -75,7 +66,6 @@ impl InvalidRecord {
             | Self::Timestamp { index, .. }
             | Self::TimestampType { index, .. }
             | Self::MalformedDelay { index }
-            | Self::DelayTooLong { index, .. }
             | Self::MalformedCondition { index }
             | Self::ConflictingCondition { index } => *index,
         }
@@ -97,10 +87,6 @@ impl InvalidRecord {
             Self::MalformedDelay { .. } => format!(
                 "the header {DELIVER_AT_HEADER} must be milliseconds since 1970 in decimal digits, \
                  not seconds or a duration"
-            ),
-            Self::DelayTooLong { due, latest, .. } => format!(
-                "the header {DELIVER_AT_HEADER} is {due}, but the retention.ms of {partition} \
-                 keeps the record only until {latest}"
             ),
             Self::MalformedCondition { .. } => {
                 format!("the header {EXPECTED_OFFSET_HEADER} must be an offset in decimal digits")

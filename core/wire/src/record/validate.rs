@@ -47,8 +47,8 @@ pub struct ValidationRules {
     pub compression: TargetCompression,
     /// The maximum decompressed size of a batch's records, in bytes.
     pub decompressed_limit: usize,
-    /// How long the topic retains a record, if it has delayed delivery.
-    pub max_delay_ms: Option<i64>,
+    /// `ottla.delayed.delivery.enable`: whether a malformed time of delivery is rejected.
+    pub checks_delays: bool,
 }
 
 impl Default for ValidationRules {
@@ -62,7 +62,7 @@ impl Default for ValidationRules {
             timestamp_after_max_ms: 3_600_000,
             compression: TargetCompression::Producer,
             decompressed_limit: MAX_DECOMPRESSED_BYTES,
-            max_delay_ms: None,
+            checks_delays: false,
         }
     }
 }
@@ -171,7 +171,7 @@ fn passes_fast_path(batch: &BuiltBatch, rules: &ValidationRules, now: i64) -> bo
     };
     let plain = *contiguous
         && !conditional
-        && rules.max_delay_ms.is_none()
+        && !rules.checks_delays
         && header.records_count > 0
         && !header.is_control()
         && !header.has_producer_id()
@@ -313,7 +313,6 @@ fn check_batch(
 /// The state and results of a validation pass over a batch's records.
 struct RecordScan<'r> {
     rules: &'r ValidationRules,
-    now: i64,
     /// The earliest and the latest allowed record timestamp.
     allowed: (i64, i64),
     base_timestamp: i64,
@@ -341,7 +340,6 @@ impl<'r> RecordScan<'r> {
         };
         Self {
             rules,
-            now,
             allowed: (
                 now.saturating_sub(rules.timestamp_before_max_ms),
                 now.saturating_add(rules.timestamp_after_max_ms),
@@ -383,14 +381,6 @@ impl<'r> RecordScan<'r> {
         Ok(())
     }
 
-    /// The latest time to which a record may be delayed. Retention counts from the record's
-    /// timestamp; a time in the past is no delay, and always allowed.
-    fn latest_delivery(&self, timestamp: i64) -> Option<i64> {
-        let is_kept = self.rules.timestamp_type == TimestampType::CreateTime && timestamp >= 0;
-        let start = if is_kept { timestamp.min(self.now) } else { self.now };
-        Some(start.saturating_add(self.rules.max_delay_ms?).max(self.now))
-    }
-
     /// Applies the rules to a record that may break one, or carry a condition.
     #[inline(never)]
     fn examine(
@@ -405,10 +395,8 @@ impl<'r> RecordScan<'r> {
             && let Err(fault) = condition::collect(&mut self.condition, index, headers)
         {
             self.faulty.push(fault);
-        } else if let Some(latest) = self.latest_delivery(timestamp)
-            && let Err(fault) = delay::check(index, headers, latest)
-        {
-            self.faulty.push(fault);
+        } else if self.rules.checks_delays && delay::deliver_at(headers).is_err() {
+            self.faulty.push(InvalidRecord::MalformedDelay { index });
         } else if self.rules.compacted && sizes.key.is_none() {
             self.faulty.push(InvalidRecord::NoKey { index });
         } else if self.rules.timestamp_type == TimestampType::CreateTime

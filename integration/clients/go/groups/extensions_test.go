@@ -141,14 +141,15 @@ func (s *scenario) checkNoneEarly(due map[int]time.Time) {
 func TestOttlaRejectsBadDelays(t *testing.T) {
 	s := newScenario(t)
 	s.createTopic(s.name, 1, delaying.with("retention.ms", "3600000"))
-	beyondRetention := time.Now().Add(2 * time.Hour).UnixMilli()
-	for _, value := range []any{"", "soon", "1.5", 60000, "\xff", "99999999999999999999", beyondRetention} {
+	for _, value := range []any{"", "soon", "1.5", 60000, "\xff", "99999999999999999999"} {
 		records := s.records(1)
 		addHeader(records[0], "ottla.deliver.at", value)
 		err := s.client.ProduceSync(ctx, records...).FirstErr()
 		s.equal(fmt.Sprint("a delay of ", value, ": ", err), errors.Is(err, kerr.InvalidRecord), true)
 	}
-	good := s.records(1)
+	// A time beyond the retention does not fail the other records of its batch.
+	good := s.records(2)
+	addHeader(good[1], "ottla.deliver.at", time.Now().Add(2*time.Hour).UnixMilli())
 	s.produce(good)
 	s.equal("the offset after the rejections", good[0].Offset, 0)
 }

@@ -27,6 +27,7 @@ mod local_broker;
 mod on_kafka;
 mod placement;
 mod producers;
+mod queue_retention;
 mod queues;
 #[cfg(test)]
 mod records;

@@ -19,7 +19,8 @@ fn work_behind_a_delayed_job(site: &Site) {
         "topics create jobs --config ottla.delayed.delivery.enable=true --config retention.ms=-1",
     );
     site.succeed("queues create jobs --group workers");
-    site.feed("cat -P -t jobs -H ottla.deliver.at=9000000000000", "later\n");
+    let in_a_year = ottla_integration::raw::now_ms() + 365 * 86_400_000;
+    site.feed(&format!("cat -P -t jobs -H ottla.deliver.at={in_a_year}"), "later\n");
     site.feed("produce jobs", "a\nb\nc\n");
     assert_eq!(site.succeed(&format!("{WORK} 3")), "a\nb\nc\n");
 }

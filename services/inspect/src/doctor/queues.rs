@@ -84,7 +84,7 @@ fn report_drops(id: &str, group: &GroupSample, section: &mut Section) {
         let Ok(count @ 1..) = usize::try_from(count) else { continue };
         let what = format!("has dropped {}: {}", counted(count, "record"), reason.message());
         let advice = match reason {
-            Reason::Deleted => "unless they were purged, raise the retention or add workers",
+            Reason::Deleted => "unless they were purged, remove the topic's own retention",
             _ => "set the group's errors.deadletterqueue.topic.name to keep such records",
         };
         section.add(if is_recent { Severity::Warning } else { Severity::Note }, id, what, advice);

@@ -67,7 +67,7 @@ impl Page<'_> {
 
 fn by_reason(
     queues: &[QueueView],
-    counts: fn(&QueueView) -> [i64; 3],
+    counts: fn(&QueueView) -> [i64; Reason::ALL.len()],
 ) -> impl Iterator<Item = ([(&'static str, &str); 3], u64)> {
     queues.iter().flat_map(move |it| {
         Reason::ALL.map(|reason| {

@@ -15,6 +15,7 @@ struct Metadata {
     version: u32,
     topics: BTreeMap<TopicName, Topic>,
     settings: BTreeMap<String, i64>,
+    log_starts: BTreeMap<String, i64>,
 }
 
 impl FakeCluster {
@@ -35,6 +36,11 @@ impl FakeCluster {
 
     pub(crate) fn remove_topic(&self, name: &str) {
         self.change().topics.remove(name);
+    }
+
+    /// Sets the log start offset of all partitions of a topic.
+    pub(crate) fn set_log_start(&self, topic: &str, offset: i64) {
+        self.change().log_starts.insert(topic.to_owned(), offset);
     }
 
     /// Changes a setting of all groups.
@@ -62,5 +68,9 @@ impl Cluster for FakeCluster {
 
     fn setting(&self, _: &str, name: &str) -> Option<i64> {
         self.0.lock().unwrap().settings.get(name).copied()
+    }
+
+    fn is_within_log(&self, topic: &str, _: i32, offset: i64) -> bool {
+        self.0.lock().unwrap().log_starts.get(topic).is_some_and(|start| offset >= *start)
     }
 }

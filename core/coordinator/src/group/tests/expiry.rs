@@ -17,6 +17,56 @@ fn offsets_of_a_simple_consumer_expire_from_their_commit() {
 }
 
 #[test]
+fn an_offset_outlasts_the_default_retention_while_it_lies_within_the_log() {
+    let mut harness = Harness::new();
+    harness.cluster.set_log_start("t", 4);
+    harness.commit("", -1, "t", 4);
+    harness.advance(2 * WEEK);
+    assert_eq!(harness.fetch_all(false).unwrap(), [("t".to_owned(), 0, 4)]);
+    harness.cluster.set_log_start("t", 5);
+    harness.advance(600_000);
+    assert_eq!(harness.state(), GroupState::Dead);
+}
+
+#[test]
+fn a_retention_that_was_set_also_applies_within_the_log() {
+    let settings = GroupSettings { keeps_offsets_within_log: false, ..GroupSettings::default() };
+    let mut harness = Harness::with(settings);
+    harness.cluster.set_log_start("t", 0);
+    harness.commit("", -1, "t", 4);
+    harness.advance(WEEK + 600_000);
+    assert_eq!(harness.state(), GroupState::Dead);
+}
+
+#[test]
+fn beyond_the_memory_budget_the_oldest_of_the_outlasting_offsets_go() {
+    let mut harness = Harness::new();
+    harness.machine_mut().offset_memory = crate::group::OffsetMemory::at_most(400);
+    harness.cluster.set_log_start("t", 0);
+    let groups = |harness: &Harness| {
+        let views = harness.machine().scan_groups(None, 100);
+        views.iter().map(|view| view.id.to_string()).collect::<Vec<_>>()
+    };
+    let commit = |harness: &mut Harness, group: &str| {
+        harness.call("c", Request::Commit(committing(group, "", -1, "t", 1)));
+    };
+    for group in ["oldest", "old"] {
+        commit(&mut harness, group);
+        harness.advance(2 * WEEK);
+    }
+    assert_eq!(groups(&harness), ["old", "oldest"]);
+
+    commit(&mut harness, "new");
+    harness.advance(600_000);
+    assert_eq!(groups(&harness), ["new", "old"]);
+
+    commit(&mut harness, "newer");
+    commit(&mut harness, "newest");
+    harness.advance(600_000);
+    assert_eq!(groups(&harness), ["new", "newer", "newest"], "the retention itself still holds");
+}
+
+#[test]
 fn offsets_of_a_group_expire_from_when_it_was_left() {
     let mut harness = Harness::new();
     harness.machine_mut().settings.max_session_timeout_ms = i32::MAX;

@@ -31,6 +31,7 @@ const RULES: Rules = Rules {
     backoff_ms: 0,
     backoff_max_ms: 25,
     max_delayed: 1_000,
+    max_age_ms: None,
     has_dead_letters: false,
     max_bytes: usize::MAX,
     slot: Slot { index: 0, count: 1 },
@@ -231,6 +232,37 @@ fn a_new_leader_reaches_pending_dead_letters_without_a_fetch() {
 }
 
 #[test]
+fn a_job_that_cannot_wait_for_its_time_becomes_a_dead_letter_and_its_neighbours_run() {
+    const DAY_MS: i64 = 86_400_000;
+    let letters = |rules: Rules| {
+        let mut queue = Queue::new(rules, 8);
+        queue.log[1].due_ms = queue.now.wall_ms + 365 * DAY_MS;
+        queue.log[2].due_ms = queue.now.wall_ms + 401 * DAY_MS;
+        queue.log[3].due_ms = Run::MALFORMED_TIME;
+        assert_eq!(queue.fetch(1, ALL), [(0, 0, 1), (4, 7, 1)]);
+
+        // A new leader finds the reason again.
+        let changes = queue.machine.take_changes().unwrap();
+        queue.machine = SharePartition::new(rules, changes.start_offset, changes.ranges);
+        queue.fetch(2, ALL);
+        let letters = queue.machine.pending_letters(Offset::ZERO);
+        let invalid = letters.filter(|letter| letter.reason == Reason::InvalidDelay);
+        invalid.map(|letter| letter.offset.0).collect::<Vec<_>>()
+    };
+    let rules = Rules { has_dead_letters: true, ..RULES };
+    assert_eq!(letters(rules), [2, 3]);
+    assert_eq!(letters(Rules { max_age_ms: Some(30 * DAY_MS), ..rules }), [1, 2, 3]);
+}
+
+#[test]
+fn without_dead_letters_a_distant_job_waits() {
+    let mut queue = Queue::new(RULES, 8);
+    queue.log[0].due_ms = i64::MAX;
+    assert_eq!(queue.fetch(1, ALL), [(1, 7, 1)]);
+    assert_eq!(queue.machine.start_offset(), Offset::ZERO);
+}
+
+#[test]
 fn a_record_that_a_client_reports_as_a_gap_gets_a_dead_letter() {
     let mut queue = Queue::new(Rules { has_dead_letters: true, ..RULES }, 8);
     queue.fetch(1, ALL);
@@ -294,7 +326,8 @@ fn a_purge_empties_a_queue_that_has_used_up_its_memory() {
     let letters: Vec<_> = queue.machine.pending_letters(Offset::ZERO).collect();
     queue.machine.on_letters_written(&letters);
     let changes = queue.machine.take_changes().unwrap();
-    assert_eq!(changes.exits, Exits { accepted: 0, dead_lettered: [0, 0, 1], dropped: [0, 0, 63] });
+    let exits = Exits { accepted: 0, dead_lettered: [0, 0, 1, 0], dropped: [0, 0, 63, 0] };
+    assert_eq!(changes.exits, exits);
     queue.machine.on_committed(queue.now, changes);
     assert_eq!(queue.fetch(1, ALL), [(64, 64, 1)]);
 }

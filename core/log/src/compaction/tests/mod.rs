@@ -6,6 +6,7 @@ mod fixture;
 mod model;
 mod old_formats;
 mod producers;
+mod queues;
 mod records;
 mod repair;
 mod segments;

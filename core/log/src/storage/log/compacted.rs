@@ -1,9 +1,10 @@
 //! How far a log may have gaps from compaction, which the current cleanup policy does not tell.
 //!
-//! When `compact` is taken out of the policy, the gaps stay. The file `ottla.compacted` then gets
-//! one line with version 0 and the offset below which they lie. The cleaner's checkpoint is not
-//! enough: other replicas may have compacted further, and a repair or a move resets it. If the file
-//! is lost, a repair takes the gaps for missing records, which costs time and a false report.
+//! When `compact` is taken out of the policy, the gaps stay, and a queue's log gets some where its
+//! finished jobs are dropped. The file `ottla.compacted` then gets one line with version 0 and the
+//! offset below which they lie. The cleaner's checkpoint is not enough: other replicas may have
+//! compacted further, and a repair or a move resets it. If the file is lost, a repair takes the
+//! gaps for missing records, which costs time and a false report.
 
 use ottla_wire::base::Offset;
 

@@ -32,6 +32,8 @@ pub(super) struct Holds {
     taken: Mutex<Vec<Weak<AtomicI64>>>,
     /// Whether the last retention check had to leave a segment.
     pub(super) delays_retention: bool,
+    /// The offset from which records are not deleted by age, because a queue may wait for them.
+    pub(super) unfinished_from: Option<Offset>,
 }
 
 impl Holds {
@@ -50,6 +52,11 @@ impl Log {
         taken.retain(|hold| hold.strong_count() > 0);
         taken.push(Arc::downgrade(&from));
         RetentionHold { from }
+    }
+
+    /// Keeps the records from `offset` on, whatever their age.
+    pub(crate) fn keep_unfinished_from(&mut self, offset: Option<Offset>) {
+        self.holds.unfinished_from = offset;
     }
 
     /// Whether a pass or a repair has kept the last retention check from deleting a segment. Apply

@@ -284,13 +284,15 @@ impl ReplaceJob {
 }
 
 impl Log {
-    /// Whether the log is still a compacted one, and the old segments of `replacement` are exactly
-    /// as they were read.
+    /// Whether the log is still cleaned by the same rule, and the old segments of `replacement` are
+    /// exactly as they were read.
     #[must_use]
     pub fn can_replace(&self, replacement: &Replacement) -> bool {
         let Replacement { snapshot, range, old, .. } = replacement;
         let present = self.closed_segments().filter(|it| range.contains(&it.base_offset));
-        (self.config.compact || replacement.is_repair)
+        let is_cleaned = snapshot.config().compact == self.config.compact
+            && (self.config.compact || self.config.max_expired_bytes.is_some());
+        (is_cleaned || replacement.is_repair)
             && self.replacing.is_none()
             && self.generation.accepts(&snapshot.0.progress.lock().stamp)
             && old.iter().all(|segment| snapshot.holds(segment))

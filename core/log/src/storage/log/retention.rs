@@ -129,8 +129,9 @@ impl Log {
             self.retire_first(now, too_much, Reason::Size, &mut retired)?;
             // Local retention loses no record, so a wrong date must not stop it (KAFKA-20609).
             let ignores_future = self.config.tiered.is_some();
+            let limit = high_watermark.min(self.holds.unfinished_from.unwrap_or(high_watermark));
             let (too_old, checked) =
-                self.count_too_old(now, self.age_limit(now), high_watermark, ignores_future);
+                self.count_too_old(now, self.age_limit(now), limit, ignores_future);
             self.retire_first(now, too_old, Reason::Age, &mut retired)?;
             checked?;
         }
@@ -161,8 +162,23 @@ impl Log {
         let is_over_size = u64::try_from(self.config.retention_bytes)
             .is_ok_and(|bytes| self.size_in_bytes() - u64::from(first.size) >= bytes);
         first.end_offset <= start
-            || self.config.delete
-                && (is_over_size || self.may_be_too_old(now, self.age_limit(now), limit))
+            || self.config.delete && (is_over_size || self.may_have_expired(now, limit))
+    }
+
+    /// Whether the first segment may be past the log's retention, as far as memory shows.
+    #[must_use]
+    pub fn may_have_expired(&self, now: Tick, limit: Offset) -> bool {
+        self.may_be_too_old(now, self.age_limit(now), limit)
+    }
+
+    /// The segments that are past the log's retention and end at or before `limit`.
+    pub(crate) fn expired_segments(
+        &mut self,
+        now: Tick,
+        limit: Offset,
+    ) -> Result<Vec<SegmentInfo>, StorageError> {
+        let (count, checked) = self.count_too_old(now, self.age_limit(now), limit, false);
+        checked.map(|()| self.segments().take(count).collect())
     }
 
     /// Whether the first segment may be older than `retention_ms`, as far as memory shows.

@@ -3,7 +3,9 @@
 use ottla_wire::base::{Offset, Tick};
 
 use super::{PartitionLog, StorageError};
-use crate::storage::{ReplaceError, ReplaceJob, Replaced, Replacement, SegmentTimestamps};
+use crate::storage::{
+    ReplaceError, ReplaceJob, Replaced, Replacement, SegmentInfo, SegmentTimestamps,
+};
 
 impl PartitionLog {
     /// The timestamps of the segment that contains `offset`. The first call reads its time index
@@ -29,6 +31,26 @@ impl PartitionLog {
         cutoff_ms: i64,
     ) -> Result<(), StorageError> {
         self.log.verify_largest_timestamp(offset, cutoff_ms)
+    }
+
+    /// Keeps retention from deleting the records from `offset` on by their age.
+    pub fn keep_unfinished_from(&mut self, offset: Option<Offset>) {
+        self.log.keep_unfinished_from(offset);
+    }
+
+    /// The segments that are past the retention and end at or before `limit`.
+    pub(crate) fn expired_segments(
+        &mut self,
+        now: Tick,
+        limit: Offset,
+    ) -> Result<Vec<SegmentInfo>, StorageError> {
+        self.log.expired_segments(now, limit)
+    }
+
+    /// Records that this or another replica may drop records below `end`, although the log is not
+    /// a compacted one.
+    pub(crate) fn allow_gaps_below(&mut self, end: Offset) -> Result<(), StorageError> {
+        self.log.raise_compacted_end(end)
     }
 
     /// Starts to replace closed segments. Run the job on a thread that may block, and pass its
