@@ -12,7 +12,9 @@ use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 use crate::backup::Backups;
 use crate::check::history::Logs;
-use crate::check::{availability, compaction, failover, observer, progress, recovery, replica};
+use crate::check::{
+    availability, compaction, failover, idle_week, observer, progress, recovery, replica,
+};
 use crate::cluster::Cluster;
 use crate::fault::{Fault, Scope};
 use crate::links::LinkQuality;
@@ -241,6 +243,8 @@ pub(crate) async fn verify(cluster: &Cluster) -> Result<Logs, String> {
     // a run with a bucket has a last incident of its own
     if env.seed.is_multiple_of(2) && !env.config.has_bucket {
         Box::pin(availability::reboot_without_a_broker(cluster)).await?;
+    } else if env.config.variation.has_idle_week {
+        Box::pin(idle_week::demand(cluster)).await?;
     }
     Ok(logs)
 }

@@ -12,7 +12,7 @@ use crate::swarm::outage::Outage;
 use crate::swarm::variation::Variation;
 
 /// The bugs that only the swarm looks for.
-pub(crate) const BUGS: [Bug; 20] = [
+pub(crate) const BUGS: [Bug; 23] = [
     Bug::UnusedEpochKept,
     Bug::LateResponseAppended,
     Bug::LogStartInherited,
@@ -33,6 +33,9 @@ pub(crate) const BUGS: [Bug; 20] = [
     Bug::CommitBeforeFlush,
     Bug::ReplayAfterTruncation,
     Bug::JournalReusedEarly,
+    Bug::WaitingJobExpires,
+    Bug::DeadLetterExpires,
+    Bug::OffsetExpiresWithinLog,
 ];
 
 #[test]
@@ -147,6 +150,47 @@ fn assert_team_finds_bugs(options_of: impl Fn(u64) -> Options, runs: usize) {
     }
 }
 
+#[cfg(debug_assertions)]
+#[test]
+#[ignore = "gate"]
+fn an_idle_week_finds_a_clock_that_deletes_what_waits() {
+    assert_idle_week_finds_bugs(|_| Options {
+        length: Duration::from_secs(1),
+        faults: Vec::new(),
+        machines: 1,
+        workloads: vec![Workload::Queues],
+        zookeeper: false,
+        backup: false,
+        is_swarm: true,
+    });
+}
+
+#[cfg(debug_assertions)]
+#[test]
+#[ignore = "full"]
+fn the_first_drawn_idle_week_finds_a_clock_that_deletes_what_waits() {
+    assert_idle_week_finds_bugs(Options::swarm);
+}
+
+/// Asserts that the first seed with an idle week finds each bug, and holds without them.
+#[cfg(debug_assertions)]
+fn assert_idle_week_finds_bugs(options_of: impl Fn(u64) -> Options) {
+    let seed = (0..).find(|seed| Variation::draw(*seed, &options_of(*seed)).has_idle_week);
+    let seed = seed.expect("some seed has an idle week");
+    for (bug, symptom) in [
+        (Bug::WaitingJobExpires, "although it never ran"),
+        (Bug::DeadLetterExpires, "although nobody has redriven it"),
+        (Bug::OffsetExpiresWithinLog, "although it lies within the log"),
+    ] {
+        let outcome =
+            run_after(move || ottla_wire::base::plant(Some(bug)), seed, &options_of(seed));
+        assert!(outcome.violations.iter().any(|it| it.contains(symptom)), "{bug:?}: {outcome:#?}");
+        println!("{bug:?}: seed {seed}");
+    }
+    let outcome = run(seed, &options_of(seed));
+    assert!(outcome.violations.is_empty(), "{outcome:#?}");
+}
+
 #[test]
 #[ignore = "full"]
 fn the_first_seeds_hold() {
@@ -163,8 +207,8 @@ enum Lead {
     Outage(Outage),
 }
 
-/// What narrows the search for `bug`, and the seed that last found it. The team's bugs have tests
-/// of their own, and the swarm has yet to find the others.
+/// What narrows the search for `bug`, and the seed that last found it. The bugs of the team and of
+/// the idle week have tests of their own, and the swarm has yet to find the others.
 #[cfg(debug_assertions)]
 fn lead(bug: Bug) -> Option<(Lead, u64)> {
     Some(match bug {

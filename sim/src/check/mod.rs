@@ -19,6 +19,7 @@
 //! | `recovery` | the state of the cluster once all faults have ended |
 //! | `admin` | the responses to the operator's requests |
 //! | `availability` | that an incident without a loss needs no operator and no new producer |
+//! | `idle_week` | that no clock deletes a job, a dead letter or an offset that still waits |
 //! | `wire` | the requests and responses on a connection |
 
 pub(crate) mod admin;
@@ -28,6 +29,7 @@ pub(crate) mod durability;
 pub(crate) mod epochs;
 pub(crate) mod failover;
 pub(crate) mod history;
+pub(crate) mod idle_week;
 pub(crate) mod jobs;
 pub(crate) mod ledger;
 pub(crate) mod losses;

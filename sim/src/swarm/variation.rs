@@ -40,6 +40,8 @@ pub(crate) struct Variation {
     pub(crate) has_authorizer: bool,
     /// Whether a user with changing ACLs and quotas logs in on a listener of its own.
     pub(crate) has_team: bool,
+    /// Whether the run ends with eight days in which jobs, dead letters and offsets wait.
+    pub(crate) has_idle_week: bool,
     pub(crate) entries_per_snapshot: Option<u64>,
     /// The most bytes in flight in one direction of a connection. A small window leaves requests
     /// and responses half sent when a fault hits.
@@ -53,6 +55,7 @@ impl Default for Variation {
             session_ms: SHORT_SESSION_MS,
             has_authorizer: false,
             has_team: false,
+            has_idle_week: false,
             entries_per_snapshot: None,
             window: DEFAULT_WINDOW,
         }
@@ -111,6 +114,15 @@ impl Variation {
         if chance(rng, 40) {
             let interval_ms = [1, 100, 400][rng.usize(..3)].to_string();
             variation.settings.push(("ottla.recovery.checkpoint.interval.ms", interval_ms));
+        }
+        // runs with an even seed or a bucket have another last incident
+        variation.has_idle_week =
+            options.workloads.contains(&Workload::Queues) && seed % 2 == 1 && !options.backup;
+        if variation.has_idle_week {
+            variation.settings.extend([
+                ("offsets.retention.check.interval.ms", "1000".to_owned()),
+                ("log.cleaner.backoff.ms", "700".to_owned()),
+            ]);
         }
         variation
     }
