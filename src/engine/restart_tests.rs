@@ -140,7 +140,7 @@ fn a_member_reports_that_its_subscriber_panicked() {
         assert_eq!(member.assignment(), BTreeMap::new());
         assert_eq!(member.leave().await, Err(SubscriptionEnd::SubscriberGone));
         assert_eq!(group.describe().await.unwrap().state, "Empty");
-        assert_eq!(group.committed("t").await.unwrap(), BTreeMap::new());
+        assert_eq!(group.committed("t").await.unwrap()[&0].offset, Offset(0));
         engine.stop().await;
     });
 }

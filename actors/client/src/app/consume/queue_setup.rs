@@ -51,18 +51,13 @@ pub(super) async fn prepare(options: &Options) -> Result<Option<OwnDeadLetters>,
         letters = add_dead_letters(options, &settings).await?;
     }
     // Without a dead-letter topic, it takes one of Ottla's own settings to count as a queue, for
-    // whose jobs retention waits. Kafka has none, and the worker may lack the right.
-    if let Some(backoff) = value(&settings, BACKOFF)
-        && !is_queue(&own)
+    // whose jobs retention waits. This one has its default. Kafka refuses it, and so may an ACL.
+    if !is_queue(&own)
         && !is_queue(&client.own_values(Route::Any, ResourceKind::Group, group).await?)
     {
-        _ = client.try_configure_queue(group, QueueSettings::new().set(BACKOFF, backoff)).await?;
+        _ = client.try_configure_queue(group, QueueSettings::new().set(BACKOFF, 0)).await?;
     }
     Ok(letters)
-}
-
-fn value<'a>(settings: &'a [ConfigEntry], key: &str) -> Option<&'a str> {
-    settings.iter().find(|it| it.name == key)?.value.as_deref()
 }
 
 fn skips_jobs(group: &str, cause: &dyn std::fmt::Display) -> Error {
@@ -148,7 +143,8 @@ async fn add_dead_letters(
     }
     let created = client.ensure_dead_letter_topic(NewTopic::new(&topic, -1)).await;
     created.map_err(|error| if error.is_retriable() { error } else { drops_jobs(&error) })?;
-    let limit = value(settings, DELIVERY_LIMIT).and_then(|it| it.parse().ok());
+    let limit = settings.iter().find(|it| it.name == DELIVERY_LIMIT);
+    let limit = limit.and_then(|it| it.value.as_ref()?.parse().ok());
     let last_delivery = limit.unwrap_or(DEFAULT_DELIVERY_LIMIT);
     Ok(Some(OwnDeadLetters { policy: ErrorPolicy::DeadLetter(topic), last_delivery }))
 }
