@@ -449,6 +449,11 @@ fn respond_all(
                     {
                         request.warn_once(format_args!("{why:?}"));
                     }
+                    if rejected.code == ResponseError::PolicyViolation
+                        && let Some(why) = &rejected.message
+                    {
+                        request.warn_once(format_args!("{why}"));
+                    }
                     leaders.push(rejected.leader);
                     failed(requested.index, rejected, version)
                 }

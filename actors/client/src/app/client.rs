@@ -7,7 +7,6 @@ use std::path::Path;
 use std::sync::{Arc, Weak};
 
 use futures_util::FutureExt;
-use kafka_protocol::error::ResponseError;
 use ottla_codec::TypedTopic;
 use ottla_runtime::watch;
 use parking_lot::Mutex;
@@ -150,9 +149,9 @@ impl Client {
         {
             return error;
         }
-        let is_invalid = cause == ProduceError::Refused(ResponseError::InvalidRecord);
-        let producer = self.0.parts.lock().producer.clone().filter(|_| is_invalid);
-        Error::Send { reason: producer.and_then(|it| it.rejections().last(&topic)), topic, cause }
+        let producer = self.0.parts.lock().producer.clone();
+        let reason = producer.and_then(|it| it.rejections().reason_for(&topic, cause));
+        Error::Send { reason, topic, cause }
     }
 
     /// The settings of the client's connections.

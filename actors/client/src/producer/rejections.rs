@@ -7,15 +7,21 @@ use kafka_protocol::error::ResponseError;
 use kafka_protocol::messages::ProduceResponse;
 use parking_lot::Mutex;
 
+use crate::ProduceError;
+
 /// The last reason for each topic and error code. Clones share them.
 #[derive(Clone, Debug, Default)]
 pub struct Rejections(Arc<Mutex<BTreeMap<(String, i16), String>>>);
 
 impl Rejections {
-    /// Why the broker last rejected a batch for `topic` with INVALID_RECORD.
+    /// The broker's last reason for `error` in `topic`, if the code alone says too little.
     #[must_use]
-    pub fn last(&self, topic: &str) -> Option<String> {
-        self.last_with(topic, ResponseError::InvalidRecord)
+    pub fn reason_for(&self, topic: &str, error: ProduceError) -> Option<String> {
+        use ResponseError::{InvalidRecord, PolicyViolation};
+        let ProduceError::Refused(code @ (InvalidRecord | PolicyViolation)) = error else {
+            return None;
+        };
+        self.last_with(topic, code)
     }
 
     /// Why the broker last rejected a batch for `topic` with `error`.

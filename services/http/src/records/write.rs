@@ -4,7 +4,6 @@ use std::collections::BTreeMap;
 
 use actix_web::http::StatusCode;
 use actix_web::{HttpResponse, web};
-use kafka_protocol::error::ResponseError;
 use ottla_client::{Error, NewRecord, ProduceError, RecordMetadata};
 use ottla_inspect::records::{RETENTION, RecordInput, TargetSettings};
 use serde::{Deserialize, Serialize};
@@ -150,8 +149,7 @@ pub(crate) async fn send(caller: &Caller, records: Vec<NewRecord>) -> ApiResult<
     let mut outcomes = Vec::with_capacity(deliveries.len());
     for (delivery, topic) in deliveries.into_iter().zip(topics) {
         outcomes.push(async { delivery?.await }.await.map_err(|error| {
-            let is_invalid = error == ProduceError::Refused(ResponseError::InvalidRecord);
-            let reason = producer.rejections().last(&topic).filter(|_| is_invalid);
+            let reason = producer.rejections().reason_for(&topic, error);
             reason.map_or_else(|| error.into(), invalid)
         }));
     }

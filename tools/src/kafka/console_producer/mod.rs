@@ -198,8 +198,9 @@ impl Sender {
             return Err(Stop::Exit(INTERRUPTED));
         }
         let failed = self.shared.failed.load(Ordering::Relaxed);
-        // The second code is also how a mirrored topic makes producers retry.
-        for error in [ResponseError::InvalidRecord, ResponseError::NotEnoughReplicas] {
+        // The last code is also how a mirrored topic makes producers retry.
+        use ResponseError::{InvalidRecord, NotEnoughReplicas, PolicyViolation};
+        for error in [InvalidRecord, PolicyViolation, NotEnoughReplicas] {
             let reason = self.producer.rejections().last_with(&self.shared.topic, error);
             if let Some(reason) = reason.filter(|_| failed > 0 || read.is_err()) {
                 eprintln!("The broker's reason: {reason}");
