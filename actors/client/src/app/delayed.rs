@@ -39,11 +39,12 @@ impl<K: Codec, V: Codec> Topic<K, V> {
         Ok(self.clone())
     }
 
-    /// Writes a record now, which share groups get no earlier than `time`.
+    /// Writes a record now, which share groups get no earlier than `time`. Unless the topic says
+    /// otherwise, the first call [enables delayed delivery](Self::create_delayed) on it.
     ///
     /// # Errors
-    /// The topic does not [delay deliveries](Self::create_delayed) or its settings cannot be read,
-    /// the time lies before 1973 or beyond its retention, or as [`send`](Self::send).
+    /// The topic does not delay deliveries and cannot be made to, the time lies before 1973, or as
+    /// [`send`](Self::send).
     pub async fn send_at(
         &self,
         key: impl Encode<K>,
@@ -77,10 +78,14 @@ impl Client {
             self.partition_count(topic).await?;
             let own = self.own_values(Route::Any, ResourceKind::Topic, topic).await?;
             if !ottla_config::delays_delivery(&own) {
-                return Err(Error::Config(format!(
-                    "topic {topic} would deliver the record at once: it needs {ENABLE}=true, \
-                     which create_delayed sets"
-                )));
+                let wanted = [(ENABLE.to_owned(), true.to_string())].into();
+                let is_enabled = !own.contains_key(ENABLE)
+                    && self.set_values(ResourceKind::Topic, topic, &wanted).await?.is_ok();
+                if !is_enabled {
+                    return Err(Error::Config(format!(
+                        "topic {topic} would deliver the record at once: it needs {ENABLE}=true"
+                    )));
+                }
             }
             self.0.delayed_topics.lock().insert(topic.clone());
         }

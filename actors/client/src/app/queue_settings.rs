@@ -137,7 +137,12 @@ impl Client {
     }
 
     /// Sets values and waits until the brokers have them. It looks first, which needs fewer rights.
-    async fn set_values(&self, kind: ResourceKind, name: &str, wanted: &Values) -> Altered {
+    pub(super) async fn set_values(
+        &self,
+        kind: ResourceKind,
+        name: &str,
+        wanted: &Values,
+    ) -> Altered {
         if wanted.is_empty() || self.has_values(Route::Any, kind, name, wanted).await {
             return Ok(Ok(()));
         }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::SystemTime;
 
 use ottla::ErrorCode;
-use ottla::client::admin::{ConfigSource, ResourceKind};
+use ottla::client::admin::{ConfigChange, ConfigSource, ResourceKind};
 use parking_lot::Mutex;
 use tokio::sync::{Barrier, mpsc, watch};
 
@@ -140,6 +140,9 @@ pub(super) async fn mistakes_are_named(client: Client) -> HandlerResult {
         assert!(error.contains(reason), "{error}");
     }
     let plain = client.topic::<(), ()>("app.undelayed").create(1).await?;
+    let off = [ConfigChange::Set("ottla.delayed.delivery.enable".into(), "false".into())];
+    // Kafka refuses the setting, and so cannot delay either.
+    _ = client.admin().await?.alter_configs(ResourceKind::Topic, plain.name(), &off).await?;
     let early = plain.send_after((), (), LIMIT).await.unwrap_err().to_string();
     assert!(early.contains("would deliver the record at once"), "{early}");
     let refused = client.configure_queue("app.mixed.queue", QueueSettings::new().delivery_limit(0));
@@ -196,7 +199,7 @@ async fn engines_delay_retry_and_dead_letter_a_job() {
     let engine = |id| cluster.engine(id).unwrap();
     let test = async {
         let client = engine(1).client();
-        let jobs = client.topic::<(), i32>("jobs").create_delayed(2).await?;
+        let jobs = client.topic::<(), i32>("jobs").create(2).await?;
         let settings = QueueSettings::new().delivery_limit(2).backoff(DELAY, DELAY).order_by_key();
         client.configure_queue("workers", settings.dead_letters("dlq.jobs")).await?;
         let (sender, mut times) = mpsc::unbounded_channel();
