@@ -33,15 +33,14 @@ fn an_obstacle_is_listed_by_a_dry_run_and_overridden_by_its_name() {
 }
 
 #[test]
-fn a_retention_that_the_source_hides_prevents_the_promotion() {
-    let guarded = options()
-        .set("authorizer.class.name", "org.apache.kafka.metadata.authorizer.StandardAuthorizer")
-        .set("allow.everyone.if.no.acl.found", true);
-    let brokers = [guarded.start(), options().start()];
+fn a_copy_without_the_retention_of_its_source_is_not_promoted() {
+    let brokers = [options().start(), options().start()];
     let [source, copy] = brokers.each_ref().map(|it| Site(it.bootstrap()));
     source.feed("produce orders", "first\n");
-    source.succeed("acls --add --allow-principal User:ANONYMOUS --operation Read --topic orders");
     copy.mirror(&source);
+    copy.wait_for("configs --topic orders", "retention.ms");
+    // A source that hides the setting leaves the copy like this.
+    copy.succeed("configs --alter --topic orders --delete-config retention.ms");
     copy.wait_for("mirror promote old --dry-run", "[settings:orders]");
     copy.fail("mirror promote old", "Nothing was promoted");
     copy.succeed("configs --alter --topic orders --add-config retention.ms=-1");

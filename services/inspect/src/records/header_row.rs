@@ -26,15 +26,20 @@ impl HeaderRow {
         Self { delimiter, line, alternative: None }
     }
 
-    /// The refusal, if a row of `head` below this header looks like a header too.
-    pub(super) fn doubt(&self, head: &str) -> Option<String> {
-        let line = preamble::second_header(&Sample::read(head, self.delimiter, self.line).rows)?;
+    /// A warning if a row of `head` below this header looks like a header too. It is an error if a
+    /// blank line precedes that row, which is then hardly data.
+    pub(super) fn doubt(&self, head: &str) -> Option<Result<String, String>> {
         let first = self.line;
-        Some(format!(
-            "both line {first} and line {line} look like a header: {}, or else --header-line \
-             {first}",
-            advice(line)
-        ))
+        let (line, follows_blank) =
+            preamble::second_header(&Sample::read(head, self.delimiter, first).rows)?;
+        let advice = advice(line);
+        Some(match follows_blank {
+            true => Err(format!(
+                "both line {first} and line {line} look like a header: {advice}, or else \
+                 --header-line {first}"
+            )),
+            false => Ok(format!("line {line} is read as data, but looks like a header: {advice}")),
+        })
     }
 }
 

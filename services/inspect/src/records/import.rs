@@ -237,8 +237,8 @@ impl Import {
             }
             return Ok(Vec::from_iter(columns.note()));
         }
-        if let Some(doubt) = &table.doubt {
-            return Err(invalid(doubt));
+        if let Some(doubt) = table.doubt.take() {
+            encoder.review.warn("header", &doubt.map_err(invalid)?);
         }
         let mut columns = ObjectColumns::of(&table.columns, self).map_err(at_line(line))?;
         while let Some(row) = table.next_row().map_err(invalid)? {

@@ -160,9 +160,11 @@ async fn a_doubtful_preamble_names_the_option_that_settles_it() {
 }
 
 #[tokio::test]
-async fn a_title_as_wide_as_its_table_needs_the_line_of_the_header() {
+async fn a_title_as_wide_as_its_table_is_refused_or_gets_a_warning() {
+    let adjacent = "Sales, May\nregion,total\nnorth,5\nsouth,6";
+    assert!(notes(&csv(), adjacent)[1].contains("--header-line 2 "));
+    assert_eq!(notes(&Import { header_line: Some(1), ..csv() }, adjacent).len(), 1);
     for (file, line) in [
-        ("Sales, May\nregion,total\nnorth,5\nsouth,6", 2),
         ("Station,7\nHeight,38\n\nday,rain\nMon,5\nTue,6", 4),
         (",Sales,\n,,\n,region,total\n,north,5\n,south,6", 3),
     ] {
@@ -182,9 +184,7 @@ async fn no_row_of_a_table_is_taken_for_a_preamble() {
     assert_eq!(texts(&csv(), "#name,n,note\nAnn,few,\nBo,1,\nCy,2,").len(), 3);
     assert_eq!(texts(&csv(), "value\nINFO|started\nINFO|12\nWARN|13").len(), 3);
     assert_eq!(texts(&csv(), "#name,n\nAnn,none\nBo,1\nCy,2").len(), 3);
-    let units = "day,rain\nunit,mm\nMon,1\nTue,2";
-    assert!(records(&csv(), units.as_bytes()).is_err());
-    assert_eq!(texts(&Import { header_line: Some(1), ..csv() }, units).len(), 3);
+    assert_eq!(texts(&csv(), "day,rain\nunit,mm\nMon,1\nTue,2").len(), 3);
     for ragged in ["name,n\nAnn\nBo,none\nCy,1\nDi,2", "a;b\nc\nd;e,f\ng;1,5\nh;2,5"] {
         assert!(records(&csv(), ragged.as_bytes()).is_err(), "{ragged}");
     }

@@ -64,8 +64,9 @@ pub(super) fn find(samples: &[Sample]) -> Option<LateHeader> {
 }
 
 /// The line of a row that looks like a header, below the first of `rows`, which is taken for it.
-/// A title or notes can be as wide as their table, but so is a row of units.
-pub(super) fn second_header(rows: &[Row]) -> Option<usize> {
+/// A title or notes can be as wide as their table, but so is a row of units. Also returns whether
+/// a blank line sets that row apart.
+pub(super) fn second_header(rows: &[Row]) -> Option<(usize, bool)> {
     (1..rows.len().min(MAX_NOTES)).find_map(|index| {
         let (above, [row, below @ ..]) = rows.split_at(index) else { return None };
         let follows_blank = above.last()?.line + 1 < row.line;
@@ -79,7 +80,8 @@ pub(super) fn second_header(rows: &[Row]) -> Option<usize> {
                 && count(below, is_name) == 0
                 && (follows_blank || numbers > index && count(&above[1..], is_number) == 0)
         };
-        (!row.cells().any(is_number) && (0..row.width()).any(begins_numbers)).then_some(row.line)
+        let is_header = !row.cells().any(is_number) && (0..row.width()).any(begins_numbers);
+        is_header.then_some((row.line, follows_blank))
     })
 }
 

@@ -27,8 +27,8 @@ pub(super) struct Table<'a> {
     pub(super) header_line: usize,
     /// Says what was skipped above the header, if anything.
     pub(super) note: Option<String>,
-    /// Says that the header may be a title, although the rows fit it.
-    pub(super) doubt: Option<String>,
+    /// Says that the header may be a title, although the rows fit it: a warning or a refusal.
+    pub(super) doubt: Option<Result<String, String>>,
     /// A later line that may be the header.
     alternative: Option<usize>,
     /// Whether the header has spaces after delimiters, so that those in rows may not be data.

@@ -147,7 +147,9 @@ pub(super) async fn alter(admin: &Admin, given: &ParsedArgs, out: &mut Out) -> R
     }
     if given.is_native() {
         for name in &names {
-            growth::check(admin, name, count, &given.values("ignore")).await?;
+            let checked = growth::check(admin, name, count, &given.values("ignore")).await;
+            // This command prints only the first line of an error.
+            checked.map_err(|it| Stop::error(String::from(Stop::from(it)).replace('\n', ". ")))?;
         }
     }
     let mut assignments: Vec<Option<Assignment>> = vec![None; names.len()];
