@@ -58,12 +58,12 @@ async fn applications_run_with_a_certificate_and_acls() {
         .set("super.users", "User:CN=ann");
     let cluster = OttlaCluster::start_by_addresses(3, &options);
     let grant = "acls --add --allow-principal User:CN=app --operation All --topic app. \
-                 --topic dlq.app. --group app. --transactional-id app. \
+                 --topic dlq.app. --group app. --group dlq.app. --transactional-id app. \
                  --resource-pattern-type prefixed";
     pki.as_user(&cluster.bootstrap(), grant, "");
     for node in cluster.bootstrap().split(',') {
         let listed = || pki.as_user(node, "acls --list", "").matches("CN=app").count();
-        wait_for("the ACLs", LIMIT, || (listed() == 4).then_some(()));
+        wait_for("the ACLs", LIMIT, || (listed() == 5).then_some(()));
     }
     pki.issue("app.pem", &subject("app", &[], 50));
     let (servers, ca, key) = (cluster.bootstrap(), pki.path("ca.crt"), pki.path("app.pem"));
