@@ -58,6 +58,16 @@ impl ParsedArgs {
         Ok(properties)
     }
 
+    /// Whether the command may be logged in with the password of `user`.
+    pub(crate) fn may_log_in_as(&self, user: &str) -> Result<bool, Stop> {
+        let own = self.properties()?;
+        let protocol = own.get("security.protocol").unwrap_or_default().to_ascii_uppercase();
+        let get = |key: &str| own.get(key).map(str::to_owned);
+        // An error means that the login is in a JAAS file, which only the client reads.
+        let login = ottla_sasl::Credentials::from_properties(&get, || Ok(None)).ok();
+        Ok(protocol.contains("SASL") && login.is_none_or(|it| it.user() == Some(user)))
+    }
+
     /// Builds a client configuration from the address and the client settings. Warns about unused
     /// settings.
     ///

@@ -7,7 +7,6 @@ use ottla_sasl::{ITERATIONS, ScramMechanism};
 use super::ConfigsCommand;
 use super::change::Added;
 use crate::kit::Stop;
-use crate::secure::users::is_caller;
 
 /// A value of `--add-config` for a SCRAM mechanism.
 struct NewPassword<'a> {
@@ -56,7 +55,7 @@ pub(super) async fn alter(
     }
     if call.given.is_native()
         && changes.iter().any(|(_, new)| new.is_none())
-        && is_caller(call.given, call.name())?
+        && call.given.may_log_in_as(call.name())?
     {
         check_login_stays(call, admin, &changes).await?;
     }

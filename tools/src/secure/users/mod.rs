@@ -12,7 +12,7 @@ use kafka_protocol::error::ResponseError;
 use ottla_client::Admin;
 use ottla_inspect::acls::{self, authorizer};
 use ottla_inspect::users::{is_super_user, words};
-use ottla_sasl::{Credentials, ScramMechanism};
+use ottla_sasl::ScramMechanism;
 use serde_json::json;
 
 use crate::kit::verbs::list_by_default;
@@ -131,21 +131,12 @@ async fn describe(given: &ParsedArgs, user: &str, out: &mut Out) -> Result<(), S
     given.report(&result, &text, out)
 }
 
-/// Whether this command may be logged in with the password of `user`.
-pub(crate) fn is_caller(given: &ParsedArgs, user: &str) -> Result<bool, Stop> {
-    let own = given.properties()?;
-    let protocol = own.get("security.protocol").unwrap_or_default().to_ascii_uppercase();
-    // An error means that the login is in a JAAS file, which only the client reads.
-    let login = Credentials::from_properties(&|key| own.get(key).map(str::to_owned), || Ok(None));
-    Ok(protocol.contains("SASL") && login.ok().is_none_or(|it| it.user() == Some(user)))
-}
-
 /// Deletes the credentials first: the broker refuses that for the nodes' own user, which must then
 /// keep its ACLs.
 async fn delete(given: &ParsedArgs, user: &str, out: &mut Out) -> Result<(), Stop> {
     let admin = given.admin()?;
     let credentials = existing(&admin, user).await?;
-    if is_caller(given, user)? {
+    if given.may_log_in_as(user)? {
         acls::check_own_deletion(&admin, user, &given.values("ignore")).await?;
     }
     let acls = rights::revocable(&admin, user).await?;
