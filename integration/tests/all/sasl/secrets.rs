@@ -72,7 +72,7 @@ fn settings(home: &Home, provider: &Provider, port: u16, key: &str) -> String {
          sasl.oauthbearer.expected.audience=kafka\n\
          sasl.oauthbearer.client.credentials.client.secret={SECRET}\n\
          zookeeper.ssl.keystore.password={SECRET}\npassword.encoder.secret={SECRET}\n\
-         ssl.keystore.pasword={SECRET}\nplugin.api.key={SECRET}\n",
+         ssl.keystore.pass={SECRET}\nplugin.api.key={SECRET}\n",
         fs::read_to_string(home.path("node.crt")).expect("written").replace('\n', " "),
         provider.url("keys"),
     )
