@@ -8,7 +8,7 @@ use crate::error::SettingError;
 use crate::offset_reset::ShareOffsetReset;
 use crate::settings::Settings;
 use crate::stored::Holder;
-use crate::table::{self, lookup};
+use crate::table::lookup;
 use crate::topic::{TopicConfig, read};
 
 type Overrides = BTreeMap<String, String>;
@@ -19,8 +19,12 @@ pub const DEAD_LETTER_TOPIC: &str = "errors.deadletterqueue.topic.name";
 pub const DEAD_LETTER_ENABLE: &str = "errors.deadletterqueue.group.enable";
 /// The topic key that limits the records which queues keep beyond the retention.
 pub const MAX_EXPIRED_BYTES: &str = "ottla.queue.max.expired.bytes";
-const DELAYED_DELIVERY: &str = "ottla.delayed.delivery.enable";
+/// The value with which a topic takes that limit from its broker.
+const AS_ON_BROKER: i64 = -2;
+/// The default of `retention.ms`. No shorter retention waits for queues.
+pub const DEFAULT_RETENTION_MS: i64 = 7 * 86_400_000;
 const RETENTION_MS: &str = "retention.ms";
+const DELAYED_DELIVERY: &str = "ottla.delayed.delivery.enable";
 /// What the keys of Ottla's own group settings start with.
 const OWN_PREFIX: &str = "ottla.share.";
 
@@ -207,31 +211,32 @@ pub fn honours_delays(group: &Overrides, topic: &Overrides) -> bool {
 }
 
 /// The value of [`MAX_EXPIRED_BYTES`], if the retention of a topic with these overrides waits for
-/// queues. It does unless somebody has chosen its length. Kafka's example files set the default
-/// length explicitly, so that counts as a choice only on the topic itself, and not beside the
-/// settings of [`default_retention`].
+/// queues. It does unless somebody has set a limit: a shorter retention than the default, or one on
+/// the topic itself without [`MAX_EXPIRED_BYTES`] beside it. Whoever lengthens the retention of a
+/// whole broker wants to keep more, not less.
 #[must_use]
 pub fn max_expired_bytes(
     settings: &Settings,
     overrides: &Overrides,
     topic: &TopicConfig,
 ) -> Option<u64> {
-    let default_ms = topic_default(RETENTION_MS).parse::<i64>().ok()?;
     let waits = topic.cleanup_policy.delete
-        && topic.retention_ms == default_ms
+        && topic.retention_ms >= DEFAULT_RETENTION_MS
         && (!overrides.contains_key(RETENTION_MS) || overrides.contains_key(MAX_EXPIRED_BYTES));
-    let limit = || read::<i64>(settings, overrides, MAX_EXPIRED_BYTES);
-    waits.then(|| limit().try_into().unwrap_or(u64::MAX))
+    let limit = || match read(settings, overrides, MAX_EXPIRED_BYTES) {
+        AS_ON_BROKER => read(settings, &Overrides::new(), MAX_EXPIRED_BYTES),
+        limit => limit,
+    };
+    waits.then(|| u64::try_from(limit()).unwrap_or(u64::MAX))
 }
 
-/// The overrides that give a topic the default retention, which waits for queues, on any broker.
-#[must_use]
-pub fn default_retention() -> [(&'static str, &'static str); 2] {
-    [RETENTION_MS, MAX_EXPIRED_BYTES].map(|key| (key, topic_default(key)))
-}
-
-fn topic_default(key: &str) -> &'static str {
-    table::topic(key).and_then(|it| it.default).unwrap_or_default()
+/// Completes `inherited`, values that a topic has inherited and is to get as overrides. Its
+/// retention would otherwise count as a limit that somebody has set, and delete waiting jobs.
+pub fn keep_retention_waiting(inherited: &mut Overrides) {
+    let retention_ms = inherited.get(RETENTION_MS).and_then(|it| it.trim().parse().ok());
+    if retention_ms >= Some(DEFAULT_RETENTION_MS) {
+        inherited.entry(MAX_EXPIRED_BYTES.to_owned()).or_insert_with(|| AS_ON_BROKER.to_string());
+    }
 }
 
 /// Whether share groups may write dead letters to a topic with these overrides.

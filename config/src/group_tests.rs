@@ -59,7 +59,7 @@ fn invalid_overrides_name_their_cause() {
 }
 
 #[test]
-fn only_the_default_retention_waits_for_queues() {
+fn retention_waits_for_queues_unless_it_is_short_or_the_topics_own() {
     let waits = |broker: &[(&str, &str)], topic: &[(&str, &str)]| {
         let settings = Settings::with(broker.iter().copied()).unwrap();
         let own = topic.iter().map(|(key, value)| (key.to_string(), value.to_string())).collect();
@@ -67,8 +67,18 @@ fn only_the_default_retention_waits_for_queues() {
     };
     assert!(waits(&[], &[]));
     assert!(waits(&[("log.retention.hours", "168")], &[]), "as in Kafka's example files");
-    assert!(waits(&[("log.retention.hours", "1")], &default_retention()), "as a mirror copies it");
+    assert!(waits(&[("log.retention.hours", "336")], &[]));
     assert!(!waits(&[("log.retention.hours", "24")], &[]));
     assert!(!waits(&[], &[("retention.ms", "604800000")]));
     assert!(!waits(&[], &[("retention.ms", "1000"), (MAX_EXPIRED_BYTES, "1")]));
+}
+
+#[test]
+fn an_inherited_default_retention_still_waits_as_an_override() {
+    let broker = [("log.retention.hours", "1"), (MAX_EXPIRED_BYTES, "500")];
+    let settings = Settings::with(broker).unwrap();
+    let mut copied = Overrides::from([("retention.ms".to_owned(), "604800000".to_owned())]);
+    keep_retention_waiting(&mut copied);
+    let topic = crate::topic::topic_config(&settings, &copied);
+    assert_eq!(max_expired_bytes(&settings, &copied, &topic), Some(500));
 }

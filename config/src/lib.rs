@@ -42,9 +42,10 @@ pub use files::{
 };
 #[doc(hidden)]
 pub use group::{
-    DEAD_LETTER_ENABLE, DEAD_LETTER_TOPIC, MAX_EXPIRED_BYTES, ShareConfig, accepts_dead_letters,
-    dead_letter_topic, default_retention, delays_delivery, group_number, honours_delays, is_queue,
-    is_queue_extension, max_expired_bytes, redrive_group, validate_group,
+    DEAD_LETTER_ENABLE, DEAD_LETTER_TOPIC, DEFAULT_RETENTION_MS, MAX_EXPIRED_BYTES, ShareConfig,
+    accepts_dead_letters, dead_letter_topic, delays_delivery, group_number, honours_delays,
+    is_queue, is_queue_extension, keep_retention_waiting, max_expired_bytes, redrive_group,
+    validate_group,
 };
 pub use listener::{Listener, ProtocolMap, SecurityProtocol};
 #[doc(hidden)]

@@ -3,6 +3,7 @@
 
 use std::collections::BTreeMap;
 
+use crate::group::keep_retention_waiting;
 use crate::settings::Settings;
 use crate::table;
 use crate::topic::inherited_text;
@@ -28,6 +29,12 @@ pub fn differing_topic_defaults(
     settings: &Settings,
     saved: &BTreeMap<String, String>,
 ) -> BTreeMap<String, String> {
+    let mut kept = differing(settings, saved);
+    keep_retention_waiting(&mut kept);
+    kept
+}
+
+fn differing(settings: &Settings, saved: &BTreeMap<String, String>) -> BTreeMap<String, String> {
     let differing = topic_defaults(settings).into_iter().filter_map(|(key, own)| {
         let definition = table::topic(&key)?;
         let text = saved.get(&key)?;
@@ -43,10 +50,11 @@ pub fn restored_topic_defaults(
     settings: &Settings,
     saved: &BTreeMap<String, String>,
 ) -> BTreeMap<String, String> {
-    let mut kept = differing_topic_defaults(settings, saved);
+    let mut kept = differing(settings, saved);
     kept.retain(|key, text| {
         !STORED_IN_METADATA.contains(&key.as_str()) && !raises_retention(settings, key, text)
     });
+    keep_retention_waiting(&mut kept);
     kept
 }
 
@@ -76,6 +84,12 @@ mod tests {
         assert!(restored(&hour, &[("log.retention.minutes", "60")]).is_empty());
         assert_eq!(restored(&hour, &[]), ["retention.ms=3600000"]);
         assert_eq!(restored(&[], &[("log.cleanup.policy", "compact")]), ["cleanup.policy=delete"]);
+    }
+
+    #[test]
+    fn a_restored_default_retention_still_waits_for_queues() {
+        let kept = restored(&[], &[("log.retention.hours", "72")]);
+        assert_eq!(kept, ["ottla.queue.max.expired.bytes=-2", "retention.ms=604800000"]);
     }
 
     #[test]

@@ -266,10 +266,10 @@ pub(super) static KEYS: &[Definition] = &[
         "ottla.queue.max.expired.bytes",
         Kind::Long,
         "How much of a partition's unfinished jobs or dead letters may be older than the default \
-         retention before it refuses new records; -1 is no limit.",
+         retention before it refuses new records; -1 is no limit, and -2 the broker's value.",
     )
     .default("4294967296")
-    .at_least(-1)
+    .at_least(-2)
     .scope(Scope::Topic)
     .synonyms(&[same("ottla.queue.max.expired.bytes")]),
     key(

@@ -308,6 +308,7 @@ fn compare(
     let Progress { next, is_compacted, .. } = progress;
     let whole = |batches| BatchIter::new(batches).map_while(Result::ok).peekable();
     let mut logs: Vec<_> = copies.iter().map(|(id, it)| (*id, whole(&it.batches[..]))).collect();
+    let expired_ms = now_ms() - ottla_config::DEFAULT_RETENTION_MS;
     let mut differences = 0;
     loop {
         let batches = logs.iter_mut().map(|(id, log)| {
@@ -320,7 +321,10 @@ fn compare(
         // The batch that ends first is missing from the replicas whose next batch ends later.
         let end = batches.iter().map(|(_, batch)| batch.header.next_offset()).min();
         for (other, batch) in &batches {
-            if *is_compacted && is_cleaned_differently(first, batch) {
+            // Each replica drops the expired jobs of a queue at its own pace.
+            let oldest_ms = first.header.max_timestamp.min(batch.header.max_timestamp);
+            let is_cleaned = *is_compacted || (1..expired_ms).contains(&oldest_ms);
+            if is_cleaned && is_cleaned_differently(first, batch) {
                 continue;
             }
             let (its_offset, its_sum) = (batch.header.last_offset(), batch.header.crc);

@@ -73,11 +73,14 @@ impl ExpiryActor {
         }
         let finder = Arc::clone(&self.finder);
         let logs = if is_asked { finder.host().partitions.asking_logs() } else { Vec::new() };
+        let has_logs = !logs.is_empty();
         let round = async move {
             join(answer_logs(&finder, logs), log_starts::refresh(&finder.coordinators)).await.0
         };
-        ctx.spawn(round.into_actor(self).map(|answered, actor, ctx| {
-            actor.note(answered);
+        ctx.spawn(round.into_actor(self).map(move |answered, actor, ctx| {
+            if has_logs {
+                actor.note(answered);
+            }
             run_later(ctx, INTERVAL, Self::start_round);
         }));
     }

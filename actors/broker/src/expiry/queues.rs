@@ -10,7 +10,6 @@ use ottla_metadata::ResourceType;
 use ottla_runtime::ReplyPort;
 use ottla_wire::base::{Bug, Offset, TopicId, TopicPartition};
 use ottla_wire::codec::reason;
-use parking_lot::Mutex;
 
 use super::coordinators::Coordinators;
 use crate::group::GroupsHandle;
@@ -31,67 +30,54 @@ pub(crate) struct Readers {
 /// Finds what queues wait for. An error is a sentence that names the group.
 pub(crate) struct QueueFinder {
     pub(super) coordinators: Coordinators,
-    /// The topics of each group when it last answered. While its coordinator is away, only their
-    /// retention has to wait.
-    known_topics: Mutex<BTreeMap<String, BTreeSet<TopicId>>>,
 }
 
 impl QueueFinder {
     pub(crate) fn new(groups: GroupsHandle, persister: Persister) -> Self {
-        Self { coordinators: Coordinators { groups, persister }, known_topics: Mutex::default() }
+        Self { coordinators: Coordinators { groups, persister } }
     }
 
     pub(super) fn host(&self) -> &PersisterHost {
         self.coordinators.host()
     }
 
-    /// Finds the queues of all topics. For topics with `has_delays`, every share group is one.
+    /// Finds the queues of all topics. For topics with `has_delays`, every share group is one. It
+    /// fails if any queue does not answer, because that one may have taken on any topic.
     pub(crate) async fn readers(&self, has_delays: bool) -> Result<Readers, String> {
         let image = self.host().image.load_full();
-        let (mut readers, mut groups) = (Readers::default(), BTreeSet::new());
-        for (resource, settings) in image.configs() {
-            if resource.kind != ResourceType::Group || !is_queue(settings) {
-                continue;
-            }
-            groups.insert(resource.name.clone());
-            if let Some(topic) = dead_letter_topic(settings).and_then(|name| image.topic(name))
-                && accepts_dead_letters(&image.topic_config(&topic.name))
-                && !Bug::DeadLetterExpires.is_planted()
-            {
-                readers.letters.entry(topic.id).or_default().push(resource.name.clone());
-            }
-        }
+        let queues = image.configs().filter_map(|(resource, settings)| {
+            (resource.kind == ResourceType::Group && is_queue(settings)).then_some(&resource.name)
+        });
+        let mut groups = BTreeSet::from_iter(queues.cloned());
         if has_delays {
             let listed = self.coordinators.share_groups().await;
             groups.extend(listed.map_err(|error| format!("cannot list the groups: {error}"))?);
         }
-        if Bug::WaitingJobExpires.is_planted() {
-            return Ok(readers);
-        }
-        let lookups = stream::iter(groups).map(|group| self.topics_of(group));
-        for found in lookups.buffered(CONCURRENCY).collect::<Vec<_>>().await {
-            let (group, topics) = found?;
-            for topic in topics {
+        let lookups = stream::iter(&groups).map(|group| self.coordinators.topics_of(group));
+        let found: Vec<_> = lookups.buffered(CONCURRENCY).collect().await;
+
+        let mut readers = Readers::default();
+        let mut of_deleted_groups = BTreeMap::<TopicId, Vec<String>>::new();
+        for (group, topics) in groups.iter().zip(found) {
+            let topics = topics.map_err(|error| failed(group, error))?;
+            let settings = image.group_config(group);
+            if let Some(topic) = dead_letter_topic(&settings).and_then(|name| image.topic(name))
+                && accepts_dead_letters(&image.topic_config(&topic.name))
+                && !Bug::DeadLetterExpires.is_planted()
+            {
+                let letters =
+                    if topics.is_empty() { &mut of_deleted_groups } else { &mut readers.letters };
+                letters.entry(topic.id).or_default().push(group.clone());
+            }
+            for topic in topics.into_iter().filter(|_| !Bug::WaitingJobExpires.is_planted()) {
                 readers.workers.entry(topic).or_default().push(group.clone());
             }
         }
+        // Settings outlive their group. Its letters still wait, but must not fill a shared topic.
+        for (topic, groups) in of_deleted_groups {
+            readers.letters.entry(topic).or_insert(groups);
+        }
         Ok(readers)
-    }
-
-    async fn topics_of(&self, group: String) -> Result<(String, BTreeSet<TopicId>), String> {
-        let found = self.coordinators.topics_of(&group).await;
-        let mut known = self.known_topics.lock();
-        let topics = match found {
-            Ok(topics) => {
-                // Only the names in the metadata are bounded.
-                if is_queue(&self.host().image.load().group_config(&group)) {
-                    known.insert(group.clone(), topics.clone());
-                }
-                topics
-            }
-            Err(error) => known.get(&group).cloned().ok_or_else(|| failed(&group, error))?,
-        };
-        Ok((group, topics))
     }
 
     /// The offsets of a partition that `readers` wait for; `None` if none of them concerns it.

@@ -39,6 +39,7 @@ pub(super) fn assignments(
             source_topic_id: topic.source_id,
             leader_epoch: spec.leadership.epoch,
             delete_retention_ms: spec.log.compact.then_some(spec.log.delete_retention_ms),
+            may_drop_jobs: spec.log.max_expired_bytes.is_some(),
             since_ms: topic.since_ms,
             is_paused,
         }));

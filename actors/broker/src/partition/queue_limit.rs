@@ -28,8 +28,8 @@ pub(crate) struct KeptJobs {
 
 impl KeptJobs {
     /// What an operator can do about too many.
-    pub(crate) const REMEDY: &str = "run the queue's workers or redrive its dead letters; discard \
-        them with `ottla trim`, or by setting the topic's retention.ms";
+    pub(crate) const REMEDY: &str = "run the queue's workers, or `ottla redrive` for each group \
+        whose dead letters these are; discard them with `ottla trim`";
 
     pub(crate) fn is_full(self) -> bool {
         self.bytes > self.limit

@@ -119,9 +119,17 @@ async fn round(handles: Arc<TierHandles>, applies_retention: bool) -> Vec<(Topic
     let mut changes = Vec::new();
     let mut usage = Vec::new();
     let mut waits = Vec::new();
+    let mut queues = Queues { finder: &handles.queues, readers: [None, None] };
     for topic in topics {
-        let review =
-            review_topic(&handles, &image, topic, applies_retention, &mut changes, &mut waits);
+        let review = review_topic(
+            &handles,
+            &image,
+            topic,
+            applies_retention,
+            &mut queues,
+            &mut changes,
+            &mut waits,
+        );
         usage.extend(review.await);
     }
     handles.partitions.tier().set_usage(usage);
@@ -140,6 +148,7 @@ async fn review_topic(
     image: &MetadataImage,
     topic: &TopicImage,
     applies_retention: bool,
+    queues: &mut Queues<'_>,
     changes: &mut Vec<TieredChange>,
     waits: &mut Vec<(TopicPartition, Wait)>,
 ) -> Option<TierUsage> {
@@ -160,11 +169,8 @@ async fn review_topic(
         },
         false => Retention { ms: -1, bytes: -1 },
     };
-    let mut queues = max_expired_bytes(&settings, &overrides, &config).map(|_| TopicQueues {
-        finder: &handles.queues,
-        has_delays: delays_delivery(&overrides),
-        readers: None,
-    });
+    let waits_for_queues = max_expired_bytes(&settings, &overrides, &config).is_some();
+    let has_delays = delays_delivery(&overrides);
     let led = topic.partitions.iter().zip(0..).filter(|(it, _)| it.leader == handles.broker_id);
     let led: Vec<(i32, LeaderEpoch)> = led.map(|(it, index)| (index, it.leader_epoch)).collect();
     let mut usage = TierUsage { topic: Arc::clone(&topic.name), ..TierUsage::default() };
@@ -208,8 +214,9 @@ async fn review_topic(
                     let next = |it| next_range(range, &local, saved, it, offloads, now().wall_ms);
                     let ageless = next(Retention { ms: -1, ..retention });
                     let mut start = next(retention).start;
-                    if let Some(queues) = queues.as_mut().filter(|_| start > ageless.start) {
-                        start = start.min(queues.finished_end(topic_id, &name(partition)).await);
+                    if waits_for_queues && start > ageless.start {
+                        let at = name(partition);
+                        start = start.min(queues.finished_end(has_delays, topic_id, &at).await);
                     }
                     TieredRange { start: ageless.start.max(start), end: ageless.end.max(start) }
                 }
@@ -226,20 +233,26 @@ async fn review_topic(
     (!led.is_empty()).then_some(usage)
 }
 
-/// The queues of one topic, which are looked for when its first partition has expired records.
-struct TopicQueues<'a> {
+/// The queues as one round sees them. They are looked for when a partition has expired records.
+struct Queues<'a> {
     finder: &'a QueueFinder,
-    has_delays: bool,
-    readers: Option<Result<Readers, String>>,
+    /// For topics without and with delayed delivery.
+    readers: [Option<Result<Readers, String>>; 2],
 }
 
-impl TopicQueues<'_> {
+impl Queues<'_> {
     /// The offset below which no queue waits for a partition's records; 0 while that is unknown.
-    async fn finished_end(&mut self, topic_id: TopicId, partition: &TopicPartition) -> Offset {
-        if self.readers.is_none() {
-            self.readers = Some(self.finder.readers(self.has_delays).await);
+    async fn finished_end(
+        &mut self,
+        has_delays: bool,
+        topic_id: TopicId,
+        partition: &TopicPartition,
+    ) -> Offset {
+        let readers = &mut self.readers[usize::from(has_delays)];
+        if readers.is_none() {
+            *readers = Some(self.finder.readers(has_delays).await);
         }
-        let Some(Ok(readers)) = &self.readers else { return Offset::ZERO };
+        let Some(Ok(readers)) = readers else { return Offset::ZERO };
         match self.finder.unfinished(readers, topic_id, partition).await {
             Ok(Some(unfinished)) => unfinished.first(),
             Ok(None) => Offset(i64::MAX),

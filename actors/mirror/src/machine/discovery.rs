@@ -58,17 +58,12 @@ pub(crate) fn settings_to_copy(mut entries: Vec<ConfigEntry>) -> BTreeMap<String
         ALWAYS_COPIED.contains(&entry.name.as_str())
             || entry.source != ConfigSource::DEFAULT && !is_local_setting(&entry.name)
     };
-    let [(retention, default_ms), (limit, default_bytes)] = ottla_config::default_retention();
-    let inherits_default = entries.iter().any(|it| {
-        it.name == retention
-            && it.source != ConfigSource::TOPIC
-            && it.value.as_deref() == Some(default_ms)
-    });
+    let inherits_retention =
+        entries.iter().any(|it| it.name == "retention.ms" && it.source != ConfigSource::TOPIC);
     let copied = entries.into_iter().filter(is_copied).filter_map(|it| Some((it.name, it.value?)));
     let mut settings = BTreeMap::from_iter(copied);
-    // The copied retention alone would count as a limit that was set, and delete waiting jobs.
-    if inherits_default {
-        settings.entry(limit.to_owned()).or_insert_with(|| default_bytes.to_owned());
+    if inherits_retention {
+        ottla_config::keep_retention_waiting(&mut settings);
     }
     settings
 }

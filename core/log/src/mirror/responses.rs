@@ -341,7 +341,8 @@ impl Partition {
                 }
                 return Ok(Step::Nothing);
             };
-            if !is_same_history(&ours, &theirs, self.is_compacted()) {
+            let is_cleaned = self.is_compacted() || self.assignment.may_drop_jobs;
+            if !is_same_history(&ours, &theirs, is_cleaned) {
                 return Err(Rejection::Stop(StopReason::Diverged(ours.last_offset())));
             }
             self.is_verified = true;

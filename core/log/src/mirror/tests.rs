@@ -56,6 +56,7 @@ impl World {
                 source_topic_id: TopicId::nil(),
                 leader_epoch: LeaderEpoch(5),
                 delete_retention_ms,
+                may_drop_jobs: false,
                 since_ms: 0,
                 is_paused: false,
             },

@@ -18,6 +18,8 @@ pub struct Assignment {
     pub leader_epoch: LeaderEpoch,
     /// `delete.retention.ms`, if the topic is compacted.
     pub delete_retention_ms: Option<i64>,
+    /// Whether the topic's retention waits for queues, so that the source may drop finished jobs.
+    pub may_drop_jobs: bool,
     /// When the copy began or was resumed after a stop, in Unix milliseconds.
     pub since_ms: i64,
     /// Whether the topic is paused or stopped.

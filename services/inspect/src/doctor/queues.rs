@@ -84,7 +84,10 @@ fn report_drops(id: &str, group: &GroupSample, section: &mut Section) {
         let Ok(count @ 1..) = usize::try_from(count) else { continue };
         let what = format!("has dropped {}: {}", counted(count, "record"), reason.message());
         let advice = match reason {
-            Reason::Deleted => "unless they were purged, remove the topic's own retention",
+            Reason::Deleted => {
+                "unless they were purged, the topic has a retention of its own, or the \
+                 brokers one below 7 days: remove that"
+            }
             _ => "set the group's errors.deadletterqueue.topic.name to keep such records",
         };
         section.add(if is_recent { Severity::Warning } else { Severity::Note }, id, what, advice);

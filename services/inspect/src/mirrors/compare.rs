@@ -78,10 +78,20 @@ struct LastOffsets {
     copy: Option<Offset>,
 }
 
+/// What the cleaner may have removed from a topic.
+#[derive(Clone, Copy, Default)]
+pub(super) struct Cleaning {
+    pub(super) is_compacted: bool,
+    /// The timestamp before which the source may have dropped the finished jobs of a queue.
+    pub(super) source_drops_before_ms: Option<i64>,
+    /// The same for the copy, which drops none before its promotion.
+    pub(super) copy_drops_before_ms: Option<i64>,
+}
+
 /// One pass over both sides, at one isolation level.
 #[derive(Default)]
 pub(super) struct Comparison {
-    is_compacted: bool,
+    cleaning: Cleaning,
     /// The number of records that are equal.
     pub(super) equal: u64,
     /// The first difference.
@@ -96,10 +106,10 @@ impl Comparison {
     pub(super) async fn run(
         mut source: Reader<'_>,
         mut copy: Reader<'_>,
-        is_compacted: bool,
+        cleaning: Cleaning,
     ) -> Result<Self, Error> {
-        let mut comparison = Self { is_compacted, ..Self::default() };
-        source.may_end_early = is_compacted;
+        let mut comparison = Self { cleaning, ..Self::default() };
+        source.may_end_early = cleaning.is_compacted;
         let mut next_original = source.read().await?;
         let mut next_copied = copy.read().await?;
         while comparison.difference.is_none() {
@@ -122,14 +132,17 @@ impl Comparison {
     fn add(&mut self, original: Option<&ConsumerRecord>, copied: Option<&ConsumerRecord>) {
         let Some(record) = original.or(copied) else { return };
         let offset = record.offset;
+        let Cleaning { is_compacted, source_drops_before_ms, copy_drops_before_ms } = self.cleaning;
+        let drops_before_ms =
+            if original.is_none() { source_drops_before_ms } else { copy_drops_before_ms };
         match (original, copied) {
             (Some(original), Some(copied)) if is_same(original, copied) => self.equal += 1,
             (Some(_), Some(_)) => self.difference = Some(format!("offset {offset} differs")),
-            _ if self.is_compacted => {}
+            _ if is_compacted || drops_before_ms.is_some_and(|it| record.timestamp < it) => {}
             (Some(_), None) => self.difference = Some(format!("the copy lacks offset {offset}")),
             (None, _) => self.difference = Some(format!("the source lacks offset {offset}")),
         }
-        let Some(key) = record.key.as_ref().filter(|_| self.is_compacted) else { return };
+        let Some(key) = record.key.as_ref().filter(|_| is_compacted) else { return };
         let key = self.hasher.hash_one(key);
         if self.keys.len() < MAX_KEYS || self.keys.contains_key(&key) {
             let last = self.keys.entry(key).or_default();
@@ -187,11 +200,27 @@ mod tests {
     }
 
     fn compare(source: &str, copy: &str, is_compacted: bool) -> Comparison {
-        let mut comparison = Comparison { is_compacted, ..Comparison::default() };
+        compare_cleaned(source, copy, Cleaning { is_compacted, ..Cleaning::default() })
+    }
+
+    fn compare_cleaned(source: &str, copy: &str, cleaning: Cleaning) -> Comparison {
+        let mut comparison = Comparison { cleaning, ..Comparison::default() };
         for (offset, (original, copied)) in (0..).zip(source.bytes().zip(copy.bytes())) {
             comparison.add(record(offset, original).as_ref(), record(offset, copied).as_ref());
         }
         comparison
+    }
+
+    #[test]
+    fn only_the_side_that_drops_expired_jobs_may_lack_them() {
+        let difference = |source, copy, before_ms| {
+            let cleaning =
+                Cleaning { source_drops_before_ms: Some(before_ms), ..Cleaning::default() };
+            compare_cleaned(source, copy, cleaning).difference
+        };
+        assert_eq!(difference("a c", "abc", 1), None);
+        assert_eq!(difference("a c", "abc", 0).as_deref(), Some("the source lacks offset 1"));
+        assert_eq!(difference("abc", "a c", 1).as_deref(), Some("the copy lacks offset 1"));
     }
 
     #[test]
