@@ -82,7 +82,7 @@ fn neither_errors_nor_debug_output_show_a_password() {
 #[test]
 fn underscores_become_dots_underscores_and_hyphens() {
     let pairs = [("KAFKA_A_B__C___D".to_owned(), "1".to_owned())];
-    assert_eq!(environment::read(&pairs, &Source::default()).settings[0].key, "a.b_c-d");
+    assert_eq!(environment::read(&pairs, &Source::default(), &[]).settings[0].key, "a.b_c-d");
 }
 
 #[test]

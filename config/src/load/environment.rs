@@ -10,6 +10,7 @@ use super::{bitnami, container, jvm, misspelling};
 use crate::definition::Standing;
 use crate::files::unescape;
 use crate::layers::{Source, Variable};
+use crate::placeholder;
 use crate::settings::definition_of;
 use crate::values::Layer;
 
@@ -55,8 +56,13 @@ pub(super) struct Environment {
     pub(super) notices: Vec<Notice>,
 }
 
-/// Extracts the settings from these variables. `file` holds those of the property file.
-pub(super) fn read(variables: &[(String, String)], file: &Source) -> Environment {
+/// Extracts the settings from these variables. `file` holds those of the property file, and
+/// `overrides` the arguments of `--override`.
+pub(super) fn read(
+    variables: &[(String, String)],
+    file: &Source,
+    overrides: &[String],
+) -> Environment {
     let implied = implies_image_default(variables, file)
         .then(|| (IMAGE_DEFAULT.0.to_owned(), IMAGE_DEFAULT.1.to_owned()));
     let given = variables.iter().filter(|(name, _)| name != container::IMAGE_MARKER);
@@ -64,6 +70,15 @@ pub(super) fn read(variables: &[(String, String)], file: &Source) -> Environment
     sorted.sort_by_key(|(name, _)| (!name.starts_with(bitnami::PREFIX), name));
     if overrules_image_default(variables) {
         sorted.retain(|(name, value)| (name.as_str(), value.as_str()) != IMAGE_DEFAULT);
+    }
+    let texts = variables.iter().map(|(_, text)| text).chain(overrides).map(String::as_str);
+    let texts = texts.chain(file.iter().map(|(_, (text, _))| text));
+    let placeholders = texts.flat_map(|text| {
+        std::iter::successors(placeholder::find(text), |it| placeholder::find(it.after))
+    });
+    // An unknown variable that a value refers to is no setting.
+    for used in placeholders.filter(|it| it.path.is_empty() && is_unknown(it.key)) {
+        sorted.retain(|(name, _)| name != used.key);
     }
     let (services, mut sorted): (Vec<_>, Vec<_>) =
         sorted.into_iter().partition(|(name, value)| describes_a_service(name, value));
@@ -131,6 +146,12 @@ impl Environment {
             self.settings.push(Variable { name, key, value: value.to_owned() });
         }
     }
+}
+
+/// Whether a variable is named like a setting, but there is no such key.
+fn is_unknown(name: &str) -> bool {
+    let key = name.strip_prefix("OTTLA_").map(own_name).or_else(|| kafka_name(name));
+    key.is_some_and(|key| definition_of(&key).is_none())
 }
 
 /// Whether this is Ottla's image, and neither a variable nor the file gives clients an address.

@@ -20,10 +20,11 @@ const MAX_KEY_BYTES: usize = 256;
 const REAL_KEYS: [&str; 3] = ["brokerid", "hostname", "zookeeper.ssl.ciphersuites"];
 
 /// The keys of variables that Bitnami's image knows, or that start scripts commonly set.
-const REAL_VARIABLES: [&str; 6] = [
+const REAL_VARIABLES: [&str; 7] = [
     "broker.ids",
     "broker.ip",
     "log.retention.check.intervals.ms",
+    "logs.dir",
     "logs.dirs",
     "node.ip",
     "ports",
@@ -163,6 +164,19 @@ mod tests {
     }
 
     #[test]
+    fn a_variable_that_a_value_refers_to_is_no_setting() {
+        let provider = "config.providers=env config.providers.env.class=\
+                        org.apache.kafka.common.config.provider.EnvVarConfigProvider";
+        for settings in [
+            "$OTTLA_HTTP_PASSWORD ssl.keystore.password=${env:OTTLA_HTTP_PASSWORD}",
+            "$KAFKA_BROKER_RACKS $KAFKA_BROKER_RACK=a${env:KAFKA_BROKER_RACKS}",
+        ] {
+            assert_eq!(refusal(&format!("{provider} {settings}")), None, "{settings}");
+        }
+        assert!(refusal(&format!("{provider} $OTTLA_HTTP_PASSWORD")).is_some());
+    }
+
+    #[test]
     fn the_keys_and_variables_of_other_programs_are_accepted() {
         for settings in [
             "num.partition num.partitions",
@@ -171,6 +185,7 @@ mod tests {
             "confluent.balancer.enable listener.name.a.confluent.license opa.authorizer.url",
             "listener.name.a.confluent.metadata.ssl.protocol",
             "$KAFKA_LOGS_DIRS $KAFKA_NODE_IP $KAFKA_PORTS $KAFKA_HOSTNAME $KAFKA_BROKER",
+            "$KAFKA_LOGS_DIR",
             "$OTTLA_BIN $OTTLA_VERSION $OTTLA_HOME $OTTLA_TEST_SEEDS $OTTLA_ENV_OTTLA_LOG_LEVEL",
             "$OTTLA_PORT=tcp://a:1 $OTTLA_HTTP_SERVICE_HOST $OTTLA_SERVICE_PORT_METRICS",
             "$OTTLA_METRICS_PORT=tcp://a:1 $OTTLA_HTTP_PORT_8081_TCP_PROTO=tcp",

@@ -131,7 +131,7 @@ impl Settings {
         let mut pairs = path.map(known_pairs).transpose()?.unwrap_or_default();
         notice::remove_stray_lines(&mut pairs, &mut notices);
         let file = Source::new(Layer::File, path, pairs);
-        let environment = environment::read(variables, &file);
+        let environment = environment::read(variables, &file, &sources.overrides);
         notices.extend(environment.notices);
         let overrides = sources.overrides.iter().map(|given| split_override(given));
         let overrides =
