@@ -15,7 +15,7 @@ use std::fmt::Display;
 
 pub(crate) use dead_letter_owner::{DEAD_LETTER_OWNER, owner_name, record_dead_letter_owner};
 use kafka_protocol::error::ResponseError;
-pub(crate) use lockout::{authorizer_feature, missing_authorizer, warn_of_gaps};
+pub(crate) use lockout::{authorizer_feature, check_first_acl, missing_authorizer, warn_of_gaps};
 use ottla_config::Settings;
 use ottla_metadata::acl::{
     Authorizer, Denial, DenialLimiter, Operation, Resource, ResourceKind, Subject, Verdict,

@@ -55,7 +55,7 @@ pub(crate) fn authorizer_feature(settings: &Settings) -> Option<(String, i16, i1
 }
 
 /// Refuses the cluster's first ACL while a node runs that would have to stop because of it.
-fn check_first_acl(image: &MetadataImage) -> Result<(), ApiError> {
+pub(crate) fn check_first_acl(image: &MetadataImage) -> Result<(), ApiError> {
     // A node without the broker role is fenced even while it runs.
     let mut running = image.brokers().filter(|it| !it.fenced || !it.has_broker_role());
     let open = running.find(|it| it.features.iter().any(|(name, ..)| name == OMITS_AUTHORIZER));

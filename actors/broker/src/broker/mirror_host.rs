@@ -11,6 +11,7 @@ use ottla_mirror::{Host, Transports};
 use ottla_wire::base::{BrokerId, TopicPartition};
 
 use super::{Broker, InProcess};
+use crate::access::check_first_acl;
 use crate::balancer::BalancerHandles;
 use crate::controller::ControllerHandle;
 
@@ -57,6 +58,10 @@ impl Host for MirrorHost {
 
     fn has_authorizer(&self) -> bool {
         self.has_authorizer
+    }
+
+    fn check_first_acl(&self) -> Result<(), ApiError> {
+        check_first_acl(&self.image.load())
     }
 
     fn least_room<'a>(

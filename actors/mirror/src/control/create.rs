@@ -152,10 +152,13 @@ impl Local {
     }
 
     fn check_acls(&self, are_copied: bool) -> Result<(), ApiError> {
-        if are_copied && !self.host.has_authorizer() {
+        if !are_copied {
+            return Ok(());
+        }
+        if !self.host.has_authorizer() {
             return Err(refusal("this cluster would not enforce ACLs: set authorizer.class.name"));
         }
-        Ok(())
+        self.host.check_first_acl()
     }
 
     pub(super) async fn update(&self, name: String, update: MirrorUpdate) -> Result<(), ApiError> {

@@ -66,6 +66,12 @@ pub trait Host: Send + Sync {
     /// Whether the broker enforces ACLs.
     fn has_authorizer(&self) -> bool;
 
+    /// Checks that ACLs may be added.
+    ///
+    /// # Errors
+    /// The cluster has none yet, and a node that runs would have to stop because of them.
+    fn check_first_acl(&self) -> Result<(), ApiError>;
+
     /// The in-sync replica of `partition` with the least room for copies, and that room in bytes.
     fn least_room<'a>(
         &'a self,

@@ -479,6 +479,9 @@ impl Poller {
         let comparison = AclComparison::of(&image, &source.mirror, &acls);
         if !comparison.is_synced() {
             let count = acls.len();
+            if count > 0 {
+                self.local.host.check_first_acl()?;
+            }
             let mirror = Arc::clone(&source.mirror);
             self.local.host.change(MirrorChange::SyncAcls { mirror, acls }).await?;
             tracing::info!(mirror = self.name, count, "copied the source's ACLs");

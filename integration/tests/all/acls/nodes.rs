@@ -12,6 +12,7 @@ use super::cases::text;
 use super::{STRANGER, WAIT, append, create, creation, with_authorizer};
 use crate::cluster::stall_tolerant;
 use crate::cluster_faults::{command_output, wait_for_line};
+use crate::monitoring::run;
 use crate::upgrade::previous_release;
 
 /// The client ids with which brokers connect to each other.
@@ -177,6 +178,9 @@ fn no_node_runs_with_acls_unless_it_has_a_setting_for_the_authorizer() {
     let response = admin.call(3, &CreateAclsRequest::default().with_creations(acls.clone()));
     let message = response.unwrap().results[0].error_message.clone().unwrap_or_default();
     assert!(message.contains("node 2 would not enforce ACLs"), "{message}");
+    let address = cluster.node(1).bootstrap();
+    let mirror = run(&format!("mirror create m --acls --from {address}"), &address, "");
+    assert!(mirror.err.contains("node 2 would not enforce ACLs"), "{mirror:?}");
 
     cluster.node(2).stop();
     create(&mut admin, acls);
