@@ -265,6 +265,11 @@ fn hosts_are_upgraded_one_at_a_time_and_only_when_healthy() {
     hosts.assert_says("start --binary a", "runs already, without the changes to num.partitions");
     hosts.list(&[1, 2, 3]);
     let before = [1, 2, 3].map(|id| hosts.pid(id));
+    let stricter = fs::read_to_string(hosts.dir.path().join("b")).expect("a script");
+    let stricter = stricter.replace("exec ", "OTTLA_BACKUP_ENABLED=true exec ");
+    fs::write(hosts.dir.path().join("c"), stricter).expect("written");
+    hosts.assert_says("restart --binary c", "objects there: refused: ");
+    assert_eq!([1, 2, 3].map(|id| hosts.pid(id)), before);
     hosts.assert_says("restart --binary b", "All nodes have been restarted");
     for id in 1..=3 {
         assert!(!before.contains(&hosts.pid(id)));

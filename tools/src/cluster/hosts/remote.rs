@@ -215,6 +215,16 @@ impl Remote {
         self.run(host, script, properties.as_bytes()).map(drop)
     }
 
+    /// Fails with the objections of the installed binary's dry run. A running node is not affected.
+    pub(super) fn check_start(&self, host: &Host) -> Result<(), String> {
+        let script = r#"cd "$dir" || exit 1
+            said=$(./ottla start server.properties --dry-run) && exit 0
+            printf '%s\n' "$said" | grep '^refused: ' >&2; exit 1"#;
+        self.run(host, script, &[]).map(drop).map_err(|why| {
+            format!("not stopped, because `ottla start --dry-run` objects there: {why}")
+        })
+    }
+
     pub(super) fn start(&self, host: &Host) -> Outcome {
         let script = r#"cd "$dir" || exit 1
             if running; then echo 'runs already'; exit 0; fi

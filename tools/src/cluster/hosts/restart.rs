@@ -43,6 +43,7 @@ pub(super) fn run(
         let is_new =
             remote.install(host, &installation.map_err(failure)?, &binary).map_err(failure)?;
         remote.configure(host, &properties, secrets.as_ref()).map_err(failure)?;
+        remote.check_start(host).map_err(failure)?;
         // The upload may have taken long.
         block_on(wait_until_healthy(hosts, &client, timeout)).map_err(failure)?;
         out.line(format!("{host}: restarting{}", if is_new { " with a new binary" } else { "" }))?;
