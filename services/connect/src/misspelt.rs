@@ -17,6 +17,9 @@ use crate::{Config, Problem, Properties, Setting, task};
 /// Real keys of other connectors and of their runtimes that are one edit from one of ours.
 const LOOKALIKES: [&str; 4] = ["batch.seperator", "offset.storage.topic", "topic", "topics"];
 
+/// Whether the retry limits of the HTTP sink apply. They do, so only `true` is accepted.
+pub(crate) const RETRY_LIMIT: &str = "ottla.retry.limit.enable";
+
 /// The runtime's keys that have no definition.
 const UNDEFINED: [&str; 6] = [
     "header.converter",
@@ -214,6 +217,13 @@ pub(crate) fn find(
     let is_new = |key: &&str| stored.get(*key) != written.get(*key);
     let mut problems = misspelt_protections(written);
     for key in given(written).filter(is_new) {
+        if key == RETRY_LIMIT {
+            let cure = "only true is supported: to retry without limit, remove this, max.retries \
+                        and behavior.on.error";
+            let is_true = value(written, key).eq_ignore_ascii_case("true");
+            problems.extend((!is_true).then(|| Problem::new(key, cure)));
+            continue;
+        }
         // An application's connector may read keys that it has not defined.
         let may_be_used = (plugin.uses_setting)(config, key) && !plain(key).starts_with("ottla.");
         let is_spared = LOOKALIKES.contains(&key)
@@ -314,7 +324,7 @@ mod tests {
             ("consumer.overide.group.id", "write consumer.override.group.id,"),
             ("ottla.workers.id", "use ottla.warnings.acknowledged, ottla.worker"),
             ("ottla.warning.acknowledge", "write ottla.warnings.acknowledged,"),
-            ("ottla.retry.limit.enable", "remove it"),
+            ("ottla.nothing", "remove it"),
         ] {
             let said = refusals("", key);
             assert!(said.starts_with(key) && said.contains(advice), "{key}: {said}");
@@ -329,6 +339,13 @@ mod tests {
         for keys in [real, "http.url http.api.uri", "errors.tolerence="] {
             assert_eq!(refusals("", keys), "");
         }
+    }
+
+    #[test]
+    fn retry_limits_can_be_enabled_but_not_disabled() {
+        assert_eq!(refusals("", "ottla.retry.limit.enable=True"), "");
+        let said = refusals("", "ottla.retry.limit.enable=false");
+        assert!(said.contains("remove this, max.retries and behavior.on.error"), "{said}");
     }
 
     #[test]

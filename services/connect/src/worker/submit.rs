@@ -93,11 +93,12 @@ impl Worker {
         Ok(old.is_none())
     }
 
-    /// The settings that `old` has ignored, unless `new` changes one of them.
+    /// The settings that `old` has ignored, unless `new` changes or enables them.
     fn kept_ignored(&self, old: &Stored, new: &Stored) -> BTreeSet<String> {
         let keys = self.shared.still_ignored(new);
         let is_carried_over = self.shared.still_ignored(old) == keys
-            && keys.iter().all(|key| old.get(key) == new.get(key));
+            && keys.iter().all(|key| old.get(key) == new.get(key))
+            && !new.get(misspelt::RETRY_LIMIT).eq_ignore_ascii_case("true");
         if is_carried_over { keys } else { BTreeSet::new() }
     }
 
