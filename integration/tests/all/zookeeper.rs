@@ -91,6 +91,22 @@ fn kazoo_locks_elects_and_keeps_its_session_across_a_kill() {
 }
 
 #[test]
+fn a_dry_run_objects_if_the_port_of_a_used_server_would_close() {
+    let sandbox = Sandbox::new();
+    let dry_run = || sandbox.run("zookeeper-server-start.sh", &[FILE, "--dry-run"], "TERM");
+    assert!(dry_run().status.success() && !sandbox.0.path().join("data").exists());
+    sandbox.start();
+    assert!(dry_run().status.success());
+    let configure = |text| fs::write(sandbox.0.path().join(FILE), text).expect("a file");
+    configure("dataDir=data");
+    let refused = dry_run();
+    assert!(!refused.status.success());
+    assert!(String::from_utf8_lossy(&refused.stdout).contains("would close"), "{refused:?}");
+    configure("dataDir=new");
+    assert!(dry_run().status.success());
+}
+
+#[test]
 fn bad_clients_are_disconnected_and_the_server_goes_on() {
     let sandbox = Sandbox::new();
     sandbox.configure("clientPort=0\ntickTime=50");

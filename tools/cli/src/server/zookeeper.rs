@@ -1,6 +1,7 @@
 //! `zookeeper-server-start` and `zookeeper-server-stop`: a single ZooKeeper server.
 
 use std::fs;
+use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -24,7 +25,7 @@ const STOP_TIMEOUT: Duration = Duration::from_secs(30);
 pub(crate) const START: Tool = Tool {
     name: "zookeeper-server-start",
     about: "Start a single ZooKeeper server; -daemon runs it in the background",
-    actions: &[Action::local("")],
+    actions: &[Action::local("").previews()],
     spec: start_spec,
     run: start,
 };
@@ -44,6 +45,8 @@ fn start_spec() -> Spec {
         .flag("daemon", "Run in the background, with console output in LOG_DIR/zookeeper.out.")
         .value("port-file", Kind::File, "file", "Write the address to this file once it is ready.")
         .ottla_only()
+        .flag("dry-run", "Check the settings and whether the port would close; start nothing.")
+        .ottla_only()
         .flag(DETACHED, "Detach from the terminal; used by -daemon.")
         .ottla_only()
 }
@@ -56,12 +59,15 @@ fn failed(error: impl std::fmt::Display) -> Stop {
     Stop::error(format!("ottla: {error}"))
 }
 
-fn start(given: &ParsedArgs, _: &mut Out) -> Result<(), Stop> {
+fn start(given: &ParsedArgs, out: &mut Out) -> Result<(), Stop> {
     let begun = Instant::now();
     let [file] = given.positional() else {
         return Err(given.usage("the path of zookeeper.properties is missing"));
     };
     let config = load(Path::new(file))?;
+    if given.has("dry-run") {
+        return dry_run(&config, out);
+    }
     let port_file = given.value("port-file")?.map(PathBuf::from);
     if given.has("daemon") {
         let (command, arguments, console) = (START.name, vec![file.as_str()], "zookeeper.out");
@@ -75,6 +81,22 @@ fn start(given: &ParsedArgs, _: &mut Out) -> Result<(), Stop> {
         tracing::info!("ignoring settings that are not needed here: {}", config.ignored.join(", "));
     }
     actix::System::new().block_on(serve(config, port_file, begun))
+}
+
+/// Objects if other machines may have used a server that would now listen only on loopback.
+fn dry_run(config: &Config, out: &mut Out) -> Result<(), Stop> {
+    let has_data = fs::read_dir(&config.data_dir).map_or_else(
+        |error| error.kind() != ErrorKind::NotFound,
+        |mut entries| entries.next().is_some(),
+    );
+    if config.is_local_by_default() && has_data {
+        out.line(
+            "refused: the client port would close to other machines: to keep it open, set \
+             clientPortAddress=0.0.0.0; to close it, set clientPortAddress=127.0.0.1",
+        )?;
+        return Err(Stop::Exit(1));
+    }
+    out.line("The settings are valid, and no port would close.")
 }
 
 fn load(file: &Path) -> Result<Config, Stop> {
