@@ -65,9 +65,8 @@ impl Layout {
                 return Err(format!(
                     "the topology no longer uses {topic}, which has placed the state of {step}; \
                      restore its key change or repartition_inputs(), or give the step a new name \
-                     and call retire({step:?}), or start over with: ottla \
-                     streams-application-reset --application-id {}",
-                    plan.application
+                     and call retire({step:?}), or start over with: {}",
+                    plan.reset_command()
                 ));
             }
             if !plan.retired.contains(step) {
@@ -133,8 +132,7 @@ fn check_unchanged(plan: &Plan, topic: &InternalTopic, existing: &Existing) -> R
         _ => return Ok(()),
     };
     Err(format!(
-        "{conflict}; give the step a new name and retire the old one, or start over with: ottla \
-         streams-application-reset --application-id {}",
-        plan.application
+        "{conflict}; give the step a new name and retire the old one, or start over with: {}",
+        plan.reset_command()
     ))
 }

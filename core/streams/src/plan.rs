@@ -134,6 +134,27 @@ impl Plan {
         self.changelog(DEFINITIONS)
     }
 
+    /// The command that makes the application start over. It skips the streams that the
+    /// application writes itself, whose records would otherwise count twice.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn reset_command(&self) -> String {
+        let inputs = self.sources.iter().filter(|it| it.repartition.is_none());
+        let (skipped, rewound): (BTreeSet<_>, BTreeSet<_>) =
+            inputs.map(|it| it.topic.as_str()).partition(|topic| {
+                self.sinks.iter().any(|it| it == topic)
+                    && self.origins.table_inputs.values().all(|it| it != topic)
+            });
+        let mut command =
+            format!("ottla streams-application-reset --application-id {}", self.application);
+        for (option, topics) in [("input", rewound), ("intermediate", skipped)] {
+            if !topics.is_empty() {
+                command += &format!(" --{option}-topics {}", Vec::from_iter(topics).join(","));
+            }
+        }
+        command
+    }
+
     /// Returns the index of an output topic, which it adds if it is new.
     pub(crate) fn sink(&mut self, topic: &str) -> usize {
         self.sinks.iter().position(|it| it == topic).unwrap_or_else(|| {

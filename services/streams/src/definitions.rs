@@ -86,8 +86,7 @@ impl Definitions<'_> {
         let change = |property: &str| {
             old.properties.get(property).zip(new.properties.get(property)).filter(|it| it.0 != it.1)
         };
-        let reset =
-            format!("ottla streams-application-reset --application-id {}", self.plan.application);
+        let reset = self.plan.reset_command();
         let conflict = if let Some((old, new)) = change(FORMAT)
             && !self.is_drained(topic).await?
         {
@@ -109,10 +108,10 @@ impl Definitions<'_> {
                  {reset}"
             )
         } else if let Some((old, new)) = change(TABLE_INPUT) {
-            self.has_old_rows(topic, &format!("{new} has replaced {old}"), &reset)
+            self.has_old_rows(topic, &format!("{new} has replaced {old}"))
         } else if change(INPUT_ID).is_some() && change(OWN_ID).is_none() {
             let cause = format!("{} was deleted and created again", new.properties[TABLE_INPUT]);
-            self.has_old_rows(topic, &cause, &reset)
+            self.has_old_rows(topic, &cause)
         } else {
             return Ok(());
         };
@@ -125,12 +124,13 @@ impl Definitions<'_> {
         store.map_or(changelog, |store| &store.name)
     }
 
-    fn has_old_rows(&self, changelog: &str, cause: &str, reset: &str) -> String {
-        let step = self.step(changelog);
+    fn has_old_rows(&self, changelog: &str, cause: &str) -> String {
+        let (application, step) = (&self.plan.application, self.step(changelog));
         format!(
-            "{cause}, but the table {step} has its old rows; start over with: {reset} (add \
-             --retire {step} to reload only the table, if no aggregate or table is computed from \
-             it)"
+            "{cause}, but the table {step} has its old rows; start over with: {} (if no \
+             aggregate or table is computed from it, reload only the table with: ottla \
+             streams-application-reset --application-id {application} --retire {step})",
+            self.plan.reset_command()
         )
     }
 

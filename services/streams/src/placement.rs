@@ -193,12 +193,9 @@ impl KeyCheck {
                 }
                 Ok(())
             }
-            Finding::Conflict(reason) if self.inputs.is_empty() => {
-                Err(StreamsError::Conflict(format!(
-                    "{reason}; build the state again with: ottla streams-application-reset \
-                     --application-id {application} --input-topics TOPICS"
-                )))
-            }
+            Finding::Conflict(reason) if self.inputs.is_empty() => Err(StreamsError::Conflict(
+                format!("{reason}; build the state again with: {}", plan.reset_command()),
+            )),
             Finding::Conflict(reason) if self.can_stop() => Err(StreamsError::Conflict(format!(
                 "{reason}, so results would be wrong; {CURE} {TRUST}"
             ))),

@@ -17,6 +17,12 @@ async fn a_table_is_loaded_again_after_a_reset_and_after_its_topic_was_recreated
     process_all(app.clone(), &client).await;
     let warnings = String::from_utf8(reset(&broker, &["--dry-run"]).stderr).unwrap();
     assert!(warnings.contains("the input input is not read again"), "{warnings}");
+    assert!(warnings.contains("--intermediate-topics"), "{warnings}");
+    for skips in [["--intermediate-topics", "rows"], ["--to-latest", "--input-topics=rows"]] {
+        let refused = reset(&broker, &[&["--input-topics", "input"][..], &skips].concat());
+        let said = String::from_utf8(refused.stderr).unwrap();
+        assert!(said.contains("rows is the input of a table"), "{said}");
+    }
     assert!(reset(&broker, &["--input-topics", "input"]).status.success());
     process_all(app.clone(), &client).await;
     assert_eq!(values::<String>(&client, "out").await, ["old", "old"]);
@@ -24,7 +30,8 @@ async fn a_table_is_loaded_again_after_a_reset_and_after_its_topic_was_recreated
     client.admin().await.unwrap().delete_topics(&["rows"]).await.unwrap();
     rows.create(2).await.unwrap().send("a", "new").await.unwrap();
     input.send_all([("a", ""), ("b", "")]).await.unwrap();
-    assert_refused(app.clone(), &client, "--retire table").await;
+    assert_refused(app.clone(), &client, "id app --input-topics input,rows (").await;
+    assert_refused(app.clone(), &client, "id app --retire table").await;
     assert!(reset(&broker, &["--retire", "table"]).status.success());
     process_all(app, &client).await;
     assert_eq!(values::<String>(&client, "out").await, ["old", "old", "new"]);

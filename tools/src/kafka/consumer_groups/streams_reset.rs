@@ -118,14 +118,27 @@ async fn reset(given: &ParsedArgs, out: &mut Out) -> Result<(), ActionError> {
         true => planner.offsets(inputs, out).await?,
         false => planner.all_at(&inputs, OffsetSpec::Earliest).await?,
     };
+    let rewinds_nothing = offsets.is_empty();
+    offsets.extend(planner.all_at(&skipped, OffsetSpec::Latest).await?);
     if internal.contains(format!("{group}{DEFINITIONS_SUFFIX}").as_str()) {
-        let tables = unnamed_table_inputs(given, admin, client, &internal).await?;
-        offsets.extend(planner.all_at(&tables, OffsetSpec::Earliest).await?);
-    } else if offsets.is_empty() && !internal.is_empty() {
+        let tables = table_inputs(client, group).await?;
+        let named = offsets.iter().filter(|(at, _)| tables.contains(&*at.topic));
+        for (at, offset) in named {
+            let start = planner.all_at(std::slice::from_ref(at), OffsetSpec::Earliest).await?;
+            if start.iter().any(|(_, start)| offset > start) {
+                return Err(ActionError::Failed(format!(
+                    "{} is the input of a table, which must be read from its start: leave it out \
+                     of --intermediate-topics and --input-topics, and it is rewound",
+                    at.topic
+                )));
+            }
+        }
+        let unnamed = unnamed_table_inputs(given, admin, &tables, &internal).await?;
+        offsets.extend(planner.all_at(&unnamed, OffsetSpec::Earliest).await?);
+    } else if rewinds_nothing && !internal.is_empty() {
         let what = "without --input-topics, no input is read again and all tables start empty";
         refuse_unread(given, what.to_owned())?;
     }
-    offsets.extend(planner.all_at(&skipped, OffsetSpec::Latest).await?);
     offsets.sort();
     for (TopicPartition { topic, partition }, offset) in &offsets {
         out.line(format!("Topic: {topic} Partition: {partition} Offset: {offset}"))?;
@@ -166,19 +179,22 @@ fn failed(error: ottla_client::Error) -> ActionError {
     ActionError::Failed(error.to_string())
 }
 
+/// The topics that the tables of an application of `ottla::streams` read.
+async fn table_inputs(client: &Client, group: &str) -> Result<BTreeSet<String>, ActionError> {
+    let recorded = definitions::read(client, &format!("{group}{DEFINITIONS_SUFFIX}")).await;
+    let recorded = recorded.map_err(failed)?.into_values();
+    Ok(recorded.filter_map(|mut it| it.properties.remove(TABLE_INPUT)).collect())
+}
+
 /// Returns the partitions of tables that no option names, which would otherwise start empty. Other
 /// inputs are left to the user: one that the application also writes must not be read again.
 async fn unnamed_table_inputs(
     given: &ParsedArgs,
     admin: &Admin,
-    client: &Client,
+    tables: &BTreeSet<String>,
     internal: &BTreeSet<&str>,
 ) -> Result<Vec<TopicPartition>, ActionError> {
     let group = given.value("application-id")?.unwrap_or_default();
-    let recorded = definitions::read(client, &format!("{group}{DEFINITIONS_SUFFIX}")).await;
-    let recorded = recorded.map_err(failed)?;
-    let tables = recorded.values().filter_map(|it| it.properties.get(TABLE_INPUT));
-    let tables = BTreeSet::from_iter(tables.map(String::as_str));
     let named = &list(given, "input-topics") | &list(given, "intermediate-topics");
     let read = admin.group_offsets(group).await.map_err(Stop::from)?.into_keys();
     let unnamed = read.filter(|it| !named.contains(&*it.topic) && !internal.contains(&*it.topic));
@@ -187,7 +203,8 @@ async fn unnamed_table_inputs(
     if !kept.is_empty() {
         let what = format!(
             "the input {kept} is not read again unless --input-topics names it, so the state would \
-             lack its records"
+             lack its records. Name a topic that the application writes itself in \
+             --intermediate-topics"
         );
         refuse_unread(given, what)?;
     }
