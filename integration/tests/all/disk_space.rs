@@ -62,6 +62,26 @@ fn a_trim_that_frees_nothing_on_a_full_disk_shows_one_that_does() {
 }
 
 #[test]
+#[ignore = "gate"]
+fn a_file_of_offsets_needs_only_one_topic_that_frees_a_full_disk() {
+    let disk = SmallDisk::mount();
+    let broker = with_topic(disk.broker(), "t");
+    let ottla = |words: &str, input: &str| run(words, &broker.bootstrap(), input);
+    ottla("produce small", "a\nb\n");
+    write(&broker, "t", 40);
+    wait_for_line("refuses records for t-0", || ottla("cluster status", "").out);
+    let file = tempfile::NamedTempFile::new().expect("a temporary file");
+    let delete = |partitions: &[&serde_json::Value]| {
+        fs::write(&file, json!({"partitions": partitions}).to_string()).expect("a file");
+        ottla(&format!("delete-records --offset-json-file {}", file.path().display()), "")
+    };
+    let small = json!({"topic": "small", "partition": 0, "offset": 1});
+    assert!(delete(&[&small]).err.contains("frees-nothing"));
+    let both = delete(&[&small, &json!({"topic": "t", "partition": 0, "offset": -1})]);
+    assert_eq!(both.code, 0, "{both:?}");
+}
+
+#[test]
 #[ignore = "full"]
 fn a_mirror_waits_for_room_and_producers_go_on() {
     let disk = SmallDisk::mount();

@@ -7,7 +7,7 @@ use futures_util::future::join_all;
 use ottla_client::Admin;
 use ottla_client::admin::{ConfigEntry, ResourceKind};
 use ottla_metadata::reports::{HealthRequest, ReportedSpace};
-use ottla_wire::base::Offset;
+use ottla_wire::base::{Offset, TopicPartition};
 use tokio::time::timeout;
 
 use crate::uncommitted::UncommittedTails;
@@ -42,23 +42,33 @@ struct HelpfulTrim {
     is_uncommitted: bool,
 }
 
-/// Like [`TrimSpace::check`], for deleting the records of `topic` below `starts`, by partition. As
-/// in DeleteRecords, -1 stands for the high watermark.
+/// Like [`TrimSpace::check`], for deleting the records below `before`. As in DeleteRecords, -1
+/// stands for the high watermark.
 ///
 /// # Errors
-/// That of [`TrimSpace::check`].
+/// That of [`TrimSpace::check`], unless another of the topics frees space on a full disk.
 pub async fn check_trim(
     admin: &Admin,
-    topic: &str,
-    mut starts: BTreeMap<i32, Offset>,
+    before: &BTreeMap<TopicPartition, Offset>,
     ignored: &[&str],
 ) -> Result<(), Error> {
-    let tails = UncommittedTails::find(admin, topic).await;
-    for (partition, start) in starts.iter_mut().filter(|(_, start)| start.0 == -1) {
-        *start = tails.high_watermark(*partition).unwrap_or(Offset(i64::MAX));
+    let mut by_topic = BTreeMap::<&str, BTreeMap<_, _>>::new();
+    for (at, offset) in before {
+        by_topic.entry(&at.topic).or_default().insert(at.partition, *offset);
     }
-    let space = TrimSpace::measure(admin, topic, &starts).await;
-    space.map_or(Ok(()), |it| it.check(topic, &tails, ignored))
+    let mut verdict = Ok(());
+    for (topic, mut starts) in by_topic {
+        let tails = UncommittedTails::find(admin, topic).await;
+        for (partition, start) in starts.iter_mut().filter(|(_, start)| start.0 == -1) {
+            *start = tails.high_watermark(*partition).unwrap_or(Offset(i64::MAX));
+        }
+        let Some(space) = TrimSpace::measure(admin, topic, &starts).await else { continue };
+        if space.relieves_full_disk() {
+            return Ok(());
+        }
+        verdict = verdict.and_then(|()| space.check(topic, &tails, ignored));
+    }
+    verdict
 }
 
 impl TrimSpace {
@@ -131,11 +141,15 @@ impl TrimSpace {
         Error::obstacle(FREES_NOTHING, why, ignored)
     }
 
+    fn relieves_full_disk(&self) -> bool {
+        self.replicas.iter().any(|(_, it)| it.is_disk_full && it.freed_bytes > 0)
+    }
+
     /// If the trim frees nothing on the full disks, the one that frees their largest next segment.
     /// Partitions in which that segment is committed come first.
     fn helpful_trim(&self, tails: &UncommittedTails) -> Option<HelpfulTrim> {
         let full = || self.replicas.iter().filter(|(_, it)| it.is_disk_full);
-        if full().any(|(_, it)| it.freed_bytes > 0) {
+        if self.relieves_full_disk() {
             return None;
         }
         let segments = || full().filter_map(|(partition, report)| Some((*partition, report.next?)));

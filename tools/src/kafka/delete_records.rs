@@ -2,7 +2,6 @@
 
 use std::collections::BTreeMap;
 
-use ottla_client::Admin;
 use ottla_inspect::space::{FREES_NOTHING, check_trim};
 use ottla_wire::base::{Offset, TopicPartition};
 use serde_json::{Map, Value, json};
@@ -48,7 +47,7 @@ fn run(given: &ParsedArgs, out: &mut Out) -> Result<(), Stop> {
         let admin = given.admin()?;
         let before = read(&JsonFile::read(path)?)?;
         if given.is_native() {
-            check_space(&admin, given, &before).await?;
+            check_trim(&admin, &before, &given.values("ignore")).await?;
         }
         if output == Output::Table {
             out.line("Executing records delete operation")?;
@@ -81,22 +80,6 @@ fn run(given: &ParsedArgs, out: &mut Out) -> Result<(), Stop> {
         }
         Ok(())
     })
-}
-
-/// Fails if the deletion in one of the topics would free nothing on a full disk.
-async fn check_space(
-    admin: &Admin,
-    given: &ParsedArgs,
-    before: &BTreeMap<TopicPartition, Offset>,
-) -> Result<(), Stop> {
-    let mut by_topic = BTreeMap::<&str, BTreeMap<_, _>>::new();
-    for (at, offset) in before {
-        by_topic.entry(&at.topic).or_default().insert(at.partition, *offset);
-    }
-    for (topic, starts) in by_topic {
-        check_trim(admin, topic, starts, &given.values("ignore")).await?;
-    }
-    Ok(())
 }
 
 /// Parses the file into the offset to delete up to, per partition.

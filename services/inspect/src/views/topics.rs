@@ -90,8 +90,7 @@ impl Viewer {
     pub async fn empty_topic(&self, name: &str, ignored: &[&str]) -> Result<(), Error> {
         let all: BTreeMap<_, _> =
             partitions_of(&self.metadata(name).await?).map(|at| (at, Offset(-1))).collect();
-        let starts = all.iter().map(|(at, start)| (at.partition, *start)).collect();
-        check_trim(&self.admin, name, starts, ignored).await?;
+        check_trim(&self.admin, &all, ignored).await?;
         let deleted = self.admin.delete_records_of(&all).await?;
         Ok(deleted.into_values().try_for_each(|result| result.map(drop))?)
     }
