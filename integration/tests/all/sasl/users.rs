@@ -176,7 +176,10 @@ fn a_user_is_listed_described_given_a_new_password_and_deleted() {
     assert!(users("add admin --consume t").unwrap_err().contains("super.users"));
     users("add app --produce t --transactional-id app-*").unwrap();
     assert_eq!(users("list").unwrap(), "app\n");
-    assert!(users("describe app").unwrap().contains("Write TransactionalId app-*"));
+    let rights = users("describe app").unwrap();
+    for right in ["Write TransactionalId app-*", "DescribeConfigs Topic t"] {
+        assert!(rights.contains(right), "{rights}");
+    }
     let produce = |file: &str| {
         let line = "producer-perf-test --num-records 1 --record-size 1 --throughput -1 --topic t";
         home.ottla(&format!("{line} --transactional-id app-1 --command-config {file}"))

@@ -58,15 +58,23 @@ impl TargetSettings {
         let expires = limit_ms >= 0
             && self.get("cleanup.policy").is_none_or(|it| it.contains("delete"))
             && self.get("message.timestamp.type") != Some("LogAppendTime");
-        let limit = match known_ms {
-            Some(ms) => format!("the topic's retention.ms={ms}"),
-            None => "the usual retention of 7 days (the topic's own cannot be read)".to_owned(),
-        };
         let command = match self.is_new {
             true => format!("ottla topics create {topic} --config"),
             false => format!("ottla configs --alter --topic {topic} --add-config"),
         };
-        expires.then(|| Retention { since_ms: now_ms().saturating_sub(limit_ms), limit, command })
+        let reason = match known_ms {
+            Some(ms) => format!(
+                "the topic's retention.ms={ms}, so the next retention check could delete it. Give \
+                 the records new timestamps, or first keep them longer, as with `{command} \
+                 retention.ms=-1`"
+            ),
+            None => format!(
+                "the usual retention of 7 days, and the topic's own cannot be read. To have it \
+                 checked, get the right to read it: `ottla acls --add --allow-principal User:NAME \
+                 --operation DescribeConfigs --topic {topic}`"
+            ),
+        };
+        expires.then(|| Retention { since_ms: now_ms().saturating_sub(limit_ms), reason })
     }
 }
 
@@ -90,10 +98,8 @@ async fn defaults(admin: &Admin, topic: &str) -> Option<BTreeMap<String, String>
 #[derive(Debug)]
 pub struct Retention {
     since_ms: i64,
-    /// The limit, in words.
-    limit: String,
-    /// The command that takes a setting for the topic.
-    command: String,
+    /// The limit and what to do about it, in words.
+    reason: String,
 }
 
 impl Retention {
@@ -102,14 +108,10 @@ impl Retention {
     /// # Errors
     /// It has already expired.
     pub fn check(&self, record: &NewRecord) -> Result<(), Error> {
-        let Self { since_ms, limit, command } = self;
+        let Self { since_ms, reason } = self;
         let expired = record.timestamp.filter(|it| (0..*since_ms).contains(it));
         let Some(time) = expired.and_then(iso_timestamp) else { return Ok(()) };
-        let why = format!(
-            "its timestamp {time} is older than {limit}, so the next retention check could delete \
-             it. Give the records new timestamps, or first keep them longer, as with `{command} \
-             retention.ms=-1`"
-        );
+        let why = format!("its timestamp {time} is older than {reason}");
         Err(Error::Obstacle { name: RETENTION, why })
     }
 }
@@ -124,6 +126,14 @@ mod tests {
         let timestamp = Some(now_ms() - age_days * 86_400_000);
         let record = NewRecord { timestamp, ..NewRecord::default() };
         settings.retention("t").is_some_and(|it| it.check(&record).is_err())
+    }
+
+    #[test]
+    fn an_unknown_retention_asks_for_the_right_to_read_it() {
+        let record = NewRecord { timestamp: Some(1), ..NewRecord::default() };
+        let retention = TargetSettings::default().retention("t").unwrap();
+        let why = retention.check(&record).unwrap_err().to_string();
+        assert!(why.contains("DescribeConfigs --topic t") && !why.contains("=-1"), "{why}");
     }
 
     #[test]

@@ -47,6 +47,8 @@ impl UserRights {
         for (names, kind, operation) in [
             (&self.produce, ResourceKind::Topic, Operation::Write),
             (&self.produce, ResourceKind::Topic, Operation::Create),
+            // A load checks its records against the topic's retention.
+            (&self.produce, ResourceKind::Topic, Operation::DescribeConfigs),
             (&self.consume, ResourceKind::Topic, Operation::Read),
             (&groups, ResourceKind::Group, Operation::Read),
             (&self.transactional_ids, ResourceKind::TransactionalId, Operation::Write),
