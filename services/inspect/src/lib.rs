@@ -25,6 +25,7 @@ pub mod recoveries;
 pub mod redrive;
 pub mod resets;
 pub mod sample;
+pub mod setting_names;
 pub mod share_offsets;
 pub mod space;
 pub mod spelled;

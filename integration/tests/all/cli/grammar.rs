@@ -11,6 +11,17 @@ fn start() -> Fixture {
 }
 
 #[test]
+fn the_http_api_refuses_to_delete_a_misspelt_setting() {
+    let fixture = start();
+    let http = fixture.broker.http();
+    assert_eq!(http.post("/api/topics", &json!({"name": "t"})).status, 204);
+    let patch = |body: &str| http.send("PATCH", "/api/topics/t/settings", body.as_bytes());
+    let refused = patch(r#"{"retention.mss": null}"#);
+    assert!(refused.status == 400 && refused.body.contains("mean retention.ms?"), "{refused:?}");
+    assert_eq!(patch(r#"{"retention.ms": null}"#).status, 204);
+}
+
+#[test]
 fn commands_and_the_http_api_take_the_same_times_and_units() {
     let fixture = start();
     let http = fixture.broker.http();

@@ -9,6 +9,7 @@ use utoipa::ToSchema;
 
 use super::Viewer;
 use crate::Error;
+use crate::setting_names::check_deleted;
 
 /// A setting and its effective value.
 #[derive(Debug, Serialize, ToSchema)]
@@ -99,6 +100,9 @@ impl Viewer {
         name: &str,
         values: BTreeMap<String, Option<String>>,
     ) -> Result<(), Error> {
+        let deleted = values.iter().filter(|(_, value)| value.is_none());
+        let deleted = Vec::from_iter(deleted.map(|(key, _)| key.clone()));
+        check_deleted(&self.admin, kind, name, &deleted).await?;
         let changes = values.into_iter().map(|(key, value)| match value {
             Some(value) => {
                 let value = ottla_config::spelling::setting_value(&key, &value).into_owned();

@@ -6,10 +6,11 @@ mod options;
 mod quotas;
 mod scram;
 
-use change::{Added, added, check_deleted, deleted, notices, warn_of_unknown, with_origin};
+use change::{Added, added, deleted, notices, warn_of_unknown, with_origin};
 use options::Entities;
 use ottla_client::admin::{ConfigChange, ConfigEntry, ConfigSource, ResourceKind};
 use ottla_client::{Admin, ClientError};
+use ottla_inspect::setting_names::check_deleted;
 use serde_json::json;
 
 use crate::kit::secrets::shown;
