@@ -189,5 +189,5 @@ fn explained(error: Error) -> Stop {
 
 /// Joins lines, and keeps names from another cluster from controlling the terminal.
 fn printable(lines: &[String]) -> String {
-    Vec::from_iter(lines.iter().map(|line| line.replace(char::is_control, " "))).join("\n")
+    Vec::from_iter(lines.iter().map(|line| crate::kit::printable(line))).join("\n")
 }

@@ -14,7 +14,8 @@ use ottla_wire::base::Principal;
 use super::{authorizer, describe};
 use crate::Error;
 
-const OBSTACLE: &str = "last-administrator";
+/// The name of the obstacle to leaving the cluster without an administrator.
+pub const LAST_ADMINISTRATOR: &str = "last-administrator";
 
 /// Fails if no other SCRAM user could administer the cluster after `user` has deleted itself. Users
 /// of other logins cannot be listed, and a name in `super.users` may belong to nobody. Whoever
@@ -33,7 +34,7 @@ pub async fn check_own_deletion(admin: &Admin, user: &str, ignored: &[&str]) -> 
         "{user} is the last SCRAM user who can administer the cluster, so nothing was changed: \
          log in as another administrator to delete it"
     );
-    Error::obstacle(OBSTACLE, why, ignored)
+    Error::obstacle(LAST_ADMINISTRATOR, why, ignored)
 }
 
 /// Fails if nobody could administer the cluster without the ACLs that `filters` select.
@@ -63,7 +64,7 @@ pub async fn check_removal(
     }
     let why = "this would leave no known administrator, so nothing was changed: first allow \
                another user Alter on the cluster";
-    Error::obstacle(OBSTACLE, why.to_owned(), ignored)
+    Error::obstacle(LAST_ADMINISTRATOR, why.to_owned(), ignored)
 }
 
 /// The ACLs of the cluster resource; `None` without an authorizer.

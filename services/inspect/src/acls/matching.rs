@@ -8,13 +8,16 @@ use ottla_metadata::validate_topic_name;
 
 use crate::Error;
 
-/// Fails with the obstacle `matches-nothing` at the first such ACL.
+/// The name of the obstacle to an ACL that can match nothing.
+pub const MATCHES_NOTHING: &str = "matches-nothing";
+
+/// Fails with [`MATCHES_NOTHING`] at the first such ACL.
 pub fn check_matchable<'a>(
     acls: impl IntoIterator<Item = &'a Acl>,
     ignored: &[&str],
 ) -> Result<(), Error> {
     let Some(why) = acls.into_iter().find_map(why_unmatchable) else { return Ok(()) };
-    Error::obstacle("matches-nothing", format!("this ACL would match nothing: {why}"), ignored)
+    Error::obstacle(MATCHES_NOTHING, format!("this ACL would match nothing: {why}"), ignored)
 }
 
 /// Why no request would match `acl`. Names that are possible, but far more likely a slip, count

@@ -21,7 +21,7 @@ use letter::{Origin, Originals, restored};
 use ottla_client::admin::{OffsetSpec, Refusal, TopicDescription};
 use ottla_client::{Admin, ClientError, ConsumerRecord, IsolationLevel, NewRecord, ProducerConfig};
 use ottla_wire::base::{Offset, TopicName, TopicPartition};
-pub use position::check_position_deletion;
+pub use position::{REDRIVE_POSITION, check_position_deletion};
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 use writer::Writer;

@@ -7,7 +7,10 @@ use ottla_client::admin::OffsetSpec;
 use crate::queues::{dead_letter_topic, redrive_group};
 use crate::{Error, counted, groups, lag};
 
-/// Fails with the obstacle `redrive-position` if, without the offsets of `group`, redriven dead
+/// The name of the obstacle to deleting the position of a redrive.
+pub const REDRIVE_POSITION: &str = "redrive-position";
+
+/// Fails with [`REDRIVE_POSITION`] if, without the offsets of `group`, redriven dead
 /// letters would be redriven again. What the caller may not read counts as in use.
 pub async fn check_position_deletion(
     admin: &Admin,
@@ -32,7 +35,7 @@ pub async fn check_position_deletion(
          the next redrive would repeat up to {}",
         counted(passed, "record")
     );
-    Error::obstacle("redrive-position", why, ignored)
+    Error::obstacle(REDRIVE_POSITION, why, ignored)
 }
 
 /// Whether there is neither such a group, nor a dead-letter topic under its name.

@@ -1,5 +1,6 @@
 //! The options of `acls`, and the resources and entries that they select.
 
+use ottla_inspect::acls::{LAST_ADMINISTRATOR, MATCHES_NOTHING};
 use ottla_metadata::acl::{
     Acl, AclFilter, Operation, PatternFilter, PatternType, Permission, Resource, ResourceKind,
 };
@@ -66,8 +67,7 @@ pub(super) fn spec() -> Spec {
         .value("host", Kind::Text, "address", "With --explain: the client's IP address.")
         .ottla_only()
         .flag("force", "Remove without asking.")
-        .value("ignore", Kind::Text, "obstacle", "Add or remove despite it.")
-        .ottla_only()
+        .ignore(&[MATCHES_NOTHING, LAST_ADMINISTRATOR])
         .output()
 }
 

@@ -1,5 +1,6 @@
 //! The options of `kafka-consumer-groups`, and their valid combinations.
 
+use ottla_inspect::redrive::REDRIVE_POSITION;
 use regex_syntax::ast::ErrorKind;
 
 use super::ActionError;
@@ -111,8 +112,7 @@ pub(crate) fn spec() -> Spec {
         )
         .optional()
         .flag("verbose", "With --describe: show more columns.")
-        .value("ignore", Kind::Text, "obstacle", "Delete despite it.")
-        .ottla_only()
+        .ignore(&[REDRIVE_POSITION])
         .value(
             "validate-regex",
             Kind::Text,

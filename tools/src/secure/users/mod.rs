@@ -64,7 +64,7 @@ fn spec() -> Spec {
             "SASL_SSL://host:port",
             "Where the user connects. Default: where this command does.",
         )
-        .value("ignore", Kind::Text, "obstacle", "Add or delete despite it.")
+        .ignore(&[acls::MATCHES_NOTHING, acls::LAST_ADMINISTRATOR])
         .output()
 }
 

@@ -1,11 +1,12 @@
 //! A copy of a PostgreSQL database: the settings that keep it faithful, and `ottla connect verify`.
 
 use ottla_connect::{Properties, Submission};
+use ottla_tools::kit::printable_lines;
 use serde_json::{Value, json};
 
 use super::resources::{review_source, sentences, warnings};
 use super::rest::{Rest, path_of};
-use super::show::{items, printable, table};
+use super::show::{items, table};
 use super::{New, Outcome};
 
 const VALIDATE_SINK: &str = "/connector-plugins/JdbcSinkConnector/config/validate";
@@ -86,7 +87,7 @@ async fn compare_definitions(
         Ok(report) => report["review"].clone(),
         Err(reason) => json!({"warnings": [format!("the tables were not compared: {reason}")]}),
     };
-    eprint!("{}", printable(&warnings(&review)));
+    eprint!("{}", printable_lines(&warnings(&review)));
     let mut refusal = String::new();
     for obstacle in items(&review["obstacles"]) {
         let [name, reason] = ["name", "reason"].map(|it| obstacle[it].as_str().unwrap_or_default());

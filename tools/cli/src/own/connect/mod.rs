@@ -10,6 +10,7 @@ mod snapshot;
 use std::path::{Path, PathBuf};
 
 use ottla_connect::{Properties, Submission};
+use ottla_tools::kit::printable_lines;
 use serde_json::{Value, json};
 
 use self::rest::{Rest, path_of};
@@ -151,8 +152,9 @@ pub(crate) fn run(arguments: &Arguments) -> Result<(), Failure> {
         }
         act(&rest, action).await
     });
-    let (text, json) = outcome.map_err(|reason| Failure::Connector(show::printable(&reason)))?;
-    arguments.output.print(&show::printable(&text), &json)?;
+    let (text, json) =
+        outcome.map_err(|reason| Failure::Connector(printable_lines(&reason).into_owned()))?;
+    arguments.output.print(&text, &json)?;
     if matches!(action, Action::Verify(_)) && json["equal"] != true {
         return Err(Failure::Connector("the copy differs, or could not be compared".to_owned()));
     }
@@ -250,11 +252,11 @@ async fn create(rest: &Rest, submission: Submission, new: &New) -> Outcome {
     let info = rest.call("POST", "/connectors", Some(body)).await?;
     show::warn_of_ignored(&info);
     if new.no_wait {
-        eprint!("{}", show::printable(&advice));
+        eprint!("{}", printable_lines(&advice));
         return Ok((format!("Created connector {name}.\n"), info));
     }
     eprintln!("Created connector {name}. It continues if you press Ctrl-C.");
-    eprint!("{}", show::printable(&advice));
+    eprint!("{}", printable_lines(&advice));
     show::wait(rest, name).await
 }
 

@@ -1,11 +1,12 @@
 //! Lists and removes what a source creates outside the cluster, such as a replication slot.
 
 use ottla_connect::Properties;
+use ottla_tools::kit::printable_lines;
 use serde_json::{Value, json};
 
 use super::Outcome;
 use super::rest::{Rest, encoded, path_of};
-use super::show::{items, printable};
+use super::show::items;
 
 pub(super) fn sentences(start: &str, list: &Value) -> String {
     items(list).iter().filter_map(Value::as_str).flat_map(|it| [start, " ", it, ".\n"]).collect()
@@ -41,7 +42,7 @@ pub(super) async fn plan(rest: &Rest, settings: &Properties) -> Outcome {
     }
     super::show::warn_of_ignored(&report);
     let planned = sentences("The connector would create", &report["creates"]);
-    eprint!("{}", printable(&warnings(&report["review"])));
+    eprint!("{}", printable_lines(&warnings(&report["review"])));
     Ok((
         format!("The settings are valid.\n{planned}"),
         json!({"creates": items(&report["creates"])}),

@@ -4,6 +4,7 @@ use std::time::{Duration, Instant};
 
 use indicatif::{ProgressBar, ProgressFinish, ProgressStyle};
 use ottla_connect::{Progress, State, TaskStatus};
+use ottla_tools::kit::printable_lines;
 use serde_json::{Value, json};
 
 use super::Outcome;
@@ -16,11 +17,6 @@ const SETTLED_AFTER: Duration = Duration::from_secs(1);
 const START_TIMEOUT: Duration = Duration::from_secs(60);
 /// A wait gives up after this many failed attempts.
 const MAX_RETRIES: u32 = 5;
-
-/// Keeps text from records and other systems from controlling the terminal.
-pub(super) fn printable(text: &str) -> String {
-    text.replace(|it: char| it.is_control() && it != '\n', " ")
-}
 
 pub(super) fn items(list: &Value) -> &[Value] {
     list.as_array().map_or(&[], Vec::as_slice)
@@ -37,7 +33,8 @@ fn text(value: &Value) -> String {
 /// Warns of the settings that a response lists as having no effect.
 pub(super) fn warn_of_ignored(response: &Value) {
     if let keys @ [_, ..] = items(&response["ignored_settings"]) {
-        let keys = printable(&Vec::from_iter(keys.iter().map(text)).join(", "));
+        let keys = Vec::from_iter(keys.iter().map(text)).join(", ");
+        let keys = printable_lines(&keys);
         eprintln!("Warning: these settings have no effect: {keys}");
     }
 }
@@ -148,7 +145,7 @@ pub(super) async fn wait(rest: &Rest, name: &str) -> Outcome {
         if let Some(Progress { label, done, total, .. }) =
             tasks.iter().find_map(|it| it.progress.as_ref())
         {
-            bar.set_message(printable(label));
+            bar.set_message(printable_lines(label).into_owned());
             bar.set_length(*total.max(done));
             bar.set_position(*done);
             (busy_at, running_at) = (Instant::now(), Instant::now());
