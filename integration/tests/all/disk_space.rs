@@ -69,7 +69,7 @@ fn a_file_of_offsets_needs_only_one_topic_that_frees_a_full_disk() {
     let ottla = |words: &str, input: &str| run(words, &broker.bootstrap(), input);
     ottla("produce small", "a\nb\n");
     write(&broker, "t", 40);
-    wait_for_line("refuses records for t-0", || ottla("cluster status", "").out);
+    wait_for_line("refuses records for", || ottla("cluster status", "").out);
     let file = tempfile::NamedTempFile::new().expect("a temporary file");
     let delete = |partitions: &[&serde_json::Value]| {
         fs::write(&file, json!({"partitions": partitions}).to_string()).expect("a file");

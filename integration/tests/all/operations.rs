@@ -266,7 +266,8 @@ fn hosts_are_upgraded_one_at_a_time_and_only_when_healthy() {
     hosts.list(&[1, 2, 3]);
     let before = [1, 2, 3].map(|id| hosts.pid(id));
     let stricter = fs::read_to_string(hosts.dir.path().join("b")).expect("a script");
-    let stricter = stricter.replace("exec ", "OTTLA_BACKUP_ENABLED=true exec ");
+    // `ottla config` accepts this one's settings, but a start does not.
+    let stricter = stricter.replace("exec ", "[ $1 = start ] && export OTTLA_BACKUP_ON=1\nexec ");
     fs::write(hosts.dir.path().join("c"), stricter).expect("written");
     hosts.assert_says("restart --binary c", "objects there: refused: ");
     assert_eq!([1, 2, 3].map(|id| hosts.pid(id)), before);
