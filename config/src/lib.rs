@@ -53,7 +53,7 @@ pub use load::is_ottla_image;
 pub use load::providers::resolve_client_property;
 pub use load::{
     Beside, LoadError, Loaded, Notice, Sources, SystemProperty, closest, jaas_file,
-    system_properties,
+    meant_broker_key, system_properties,
 };
 pub use log_level::{log_filter, log_level};
 #[doc(hidden)]

@@ -66,13 +66,16 @@ impl Clock {
             return Err(EngineError::ClockNotHeld);
         }
         clock.advance(duration).await;
-        for _ in 0..ROUNDS {
-            for core in 0..node.cores.count() {
+        let wait_for_cores = async || {
+            for core in (0..ROUNDS).flat_map(|_| 0..node.cores.count()) {
                 // The result is ignored: the call fails only on a stopped core, which has no work
                 // left to wait for.
                 _ = node.cores.call_on(core, || ()).await;
             }
-        }
+        };
+        wait_for_cores().await;
+        node.resume_retention().await;
+        wait_for_cores().await;
         Ok(())
     }
 }

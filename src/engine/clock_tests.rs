@@ -187,8 +187,24 @@ fn a_silent_member_loses_its_session() {
 }
 
 #[test]
-fn committed_offsets_expire() {
+fn an_offset_within_the_log_outlasts_the_default_retention() {
     with_held(async |engine| {
+        engine.topic("t").append(Batch::value("v")).await.expect("appended");
+        let group = engine.group("g");
+        group.commit("t", &BTreeMap::from([(0, Offset(1))])).await.expect("committed");
+        for _ in 0..3 {
+            pass(engine, 8 * DAY).await;
+        }
+        assert_eq!(group.committed("t").await.expect("fetched")[&0].offset, Offset(1));
+    });
+}
+
+#[test]
+fn committed_offsets_expire() {
+    System::new().block_on(async {
+        let builder = Engine::ephemeral().without_listener().held_clock();
+        let builder = builder.config("offsets.retention.minutes", 7 * 24 * 60);
+        let engine = &builder.start().await.expect("started");
         engine.topic("t").append(Batch::value("v")).await.expect("appended");
         let group = engine.group("g");
         group.commit("t", &BTreeMap::from([(0, Offset(1))])).await.expect("committed");
@@ -196,6 +212,7 @@ fn committed_offsets_expire() {
         assert_eq!(group.committed("t").await.expect("fetched")[&0].offset, Offset(1));
         pass(engine, DAY + HOUR).await;
         assert_eq!(group.committed("t").await, Ok(BTreeMap::new()));
+        engine.stop().await;
     });
 }
 

@@ -308,6 +308,13 @@ impl Node {
         }
     }
 
+    /// Lets the retention checks go on that wait to learn what queues have finished, without the
+    /// pause before the expiry actor would. After a failure, that actor tries again.
+    pub async fn resume_retention(&self) {
+        let logs = self.partitions.asking_logs();
+        _ = crate::expiry::answer_logs(&self.queue_finder(), &self.storage, logs).await;
+    }
+
     pub(crate) fn queue_finder(&self) -> QueueFinder {
         QueueFinder::new(self.groups.clone(), self.persister.clone())
     }

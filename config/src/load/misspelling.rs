@@ -53,7 +53,7 @@ pub(super) fn is_misspelt(values: &Values, key: &str) -> bool {
         is_written(key) || pair.into_iter().flatten().any(is_written)
     };
     let is_slip = || {
-        let near = near_keys(key);
+        let near = [near_keys(key), near_keys(&dotted(key))].concat();
         !near.is_empty() && !near.iter().any(is_set)
     };
     !is_real && (dotted(key).starts_with(OWN_PREFIX) || is_slip())
@@ -65,6 +65,14 @@ pub(super) fn is_meant_as_setting(key: &str) -> bool {
     let own = table::definitions().filter_map(|it| it.name.strip_prefix(OWN_PREFIX));
     let mut subjects = own.filter_map(|name| name.split('.').next());
     subjects.any(|subject| key.split('.').any(|word| word == subject)) || likely_key(key).is_some()
+}
+
+/// The broker key that a `key` which is about to be set dynamically is probably a typo of.
+#[must_use]
+pub fn meant_broker_key(key: &str) -> Option<String> {
+    let is_unknown = definition_of(key).is_none() && !is_provider_key(key);
+    let is_suspect = || key.starts_with(OWN_PREFIX) || !near_keys(key).is_empty();
+    (is_unknown && is_suspect()).then(|| likely_key(key))?
 }
 
 /// What to do about a misspelt key.
@@ -150,6 +158,7 @@ mod tests {
             ("ottla.num.partitions", "mean num.partitions?"),
             ("ottla.backup.exclude", "on a topic"),
             ("$KAFKA_CFG_AUTHORISER_CLASS_NAME", "mean authorizer.class.name?"),
+            ("authorizer_class_name", "mean authorizer.class.name?"),
             ("min.insync.replcias", "mean min.insync.replicas?"),
             ("ssl.clientAuth", "mean ssl.client.auth?"),
             ("logs.dirs", "mean log.dirs?"),

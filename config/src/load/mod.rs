@@ -19,6 +19,7 @@ use std::path::{Path, PathBuf};
 pub use container::is_ottla_image;
 pub use jvm::{SystemProperty, jaas_file, system_properties};
 pub(crate) use misspelling::advice;
+pub use misspelling::meant_broker_key;
 pub use notice::{Notice, closest};
 
 use self::implied::Implied;

@@ -1,8 +1,10 @@
-//! Recognizes the names that are no setting of a topic or a group.
+//! Recognizes the names that are no setting of a topic, a group or a broker.
 
 use ottla_client::Admin;
 use ottla_client::admin::ResourceKind;
-use ottla_config::{Scope, closest, lookup, resource_definitions, topic_definitions};
+use ottla_config::{
+    Scope, closest, lookup, meant_broker_key, resource_definitions, topic_definitions,
+};
 
 use crate::Error;
 
@@ -21,6 +23,17 @@ pub async fn check_deleted(
         }
     }
     Ok(())
+}
+
+/// Fails if one of `keys` looks like a misspelt broker setting. Brokers store any key, because it
+/// may belong to a plug-in.
+pub fn check_broker_keys<'a>(mut keys: impl Iterator<Item = &'a String>) -> Result<(), Error> {
+    match keys.find_map(|key| Some((key, meant_broker_key(key)?))) {
+        Some((key, meant)) => Err(Error::Invalid(format!(
+            "nothing was changed: brokers have no setting {key}; did you mean {meant}?"
+        ))),
+        None => Ok(()),
+    }
 }
 
 /// The warning for `key`, if `resource` has no such setting.
@@ -48,6 +61,17 @@ pub fn unknown(resource: ResourceKind, key: &str) -> Option<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_misspelt_broker_key_is_refused_but_not_that_of_a_plug_in() {
+        let check = |key: &str| check_broker_keys([key.to_owned()].iter());
+        for key in ["log.retention.mss", "ottla.queue.max.expired.byte"] {
+            assert!(check(key).is_err(), "{key}");
+        }
+        for key in ["log.retention.ms", "confluent.balancer.enable", "ottla.balancer.mode"] {
+            assert!(check(key).is_ok(), "{key}");
+        }
+    }
 
     #[test]
     fn an_unknown_group_setting_gets_a_hint() {

@@ -22,12 +22,12 @@ use actix::prelude::*;
 use futures_util::future::join;
 use futures_util::{StreamExt, stream};
 use ottla_config::delays_delivery;
-use ottla_runtime::{Child, ExitNotice, LastResort, Supervisor, monotonic_ms, run_later};
+use ottla_runtime::{Child, ExitNotice, LastResort, Supervisor, monotonic_ms, run_later, tell};
 pub(crate) use queues::{QueueFinder, Readers};
 
 use crate::controller::CONTROL_CORE;
 use crate::partition::AskingLog;
-use crate::storage::Storage;
+use crate::storage::{QueuesAnswered, Storage};
 
 /// The interval at which the actor looks for questions.
 const INTERVAL: Duration = Duration::from_secs(1);
@@ -71,11 +71,12 @@ impl ExpiryActor {
         for dir in self.storage.dirs() {
             is_asked |= dir.asks_about_queues.swap(false, Ordering::AcqRel);
         }
-        let finder = Arc::clone(&self.finder);
+        let (finder, storage) = (Arc::clone(&self.finder), Arc::clone(&self.storage));
         let logs = if is_asked { finder.host().partitions.asking_logs() } else { Vec::new() };
         let has_logs = !logs.is_empty();
         let round = async move {
-            join(answer_logs(&finder, logs), log_starts::refresh(&finder.coordinators)).await.0
+            let answered = answer_logs(&finder, &storage, logs);
+            join(answered, log_starts::refresh(&finder.coordinators)).await.0
         };
         ctx.spawn(round.into_actor(self).map(move |answered, actor, ctx| {
             if has_logs {
@@ -97,13 +98,24 @@ impl ExpiryActor {
 }
 
 /// Answers as many of `logs` as possible, and returns the cause of a failure.
-async fn answer_logs(finder: &QueueFinder, logs: Vec<AskingLog>) -> Result<(), String> {
+pub(crate) async fn answer_logs(
+    finder: &QueueFinder,
+    storage: &Storage,
+    logs: Vec<AskingLog>,
+) -> Result<(), String> {
+    if logs.is_empty() {
+        return Ok(());
+    }
     let image = finder.host().image.load_full();
     let (with_delays, others): (Vec<_>, Vec<_>) = logs
         .into_iter()
         .partition(|log| delays_delivery(&image.topic_config(&log.partition.topic)));
     let others = answer_alike(finder, others, false).await;
-    others.and(answer_alike(finder, with_delays, true).await)
+    let answered = others.and(answer_alike(finder, with_delays, true).await);
+    for actor in storage.dirs().iter().flat_map(|dir| dir.storages()) {
+        tell(&actor, QueuesAnswered);
+    }
+    answered
 }
 
 async fn answer_alike(

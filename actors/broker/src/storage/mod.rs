@@ -89,6 +89,7 @@ pub(crate) use set::StorageOptions;
 pub use set::{Storage, free_space_rules};
 use slot::{Slot, Slots};
 pub(crate) use swap::{PendingSwap, SwapLog};
+pub(crate) use sweep::QueuesAnswered;
 pub(crate) use tiering::{FindLocalTier, LocalTierReply};
 
 use self::events::{LogLost, LogOwner};

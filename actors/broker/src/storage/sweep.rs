@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use actix::Context;
+use actix::{Context, Handler, Message};
 use ottla_log::storage::{Checkpoint, LogDir, StorageError};
 use ottla_runtime::now;
 use ottla_wire::base::{Offset, Tick};
@@ -101,6 +101,22 @@ impl Sweep {
     }
 }
 
+/// Sent by the expiry actor to the storage actor: logs have got answers about their queues.
+#[derive(Message)]
+#[rtype(result = "()")]
+pub(crate) struct QueuesAnswered;
+
+impl Handler<QueuesAnswered> for StorageActor {
+    type Result = ();
+
+    fn handle(&mut self, _: QueuesAnswered, _: &mut Context<Self>) {
+        if !self.closed {
+            self.sweep.trimmed.append(&mut self.sweep.held);
+            self.retain_trimmed();
+        }
+    }
+}
+
 impl StorageActor {
     pub(super) fn tick(&mut self, _: &mut Context<Self>) {
         if self.closed {
@@ -154,11 +170,15 @@ impl StorageActor {
         }
     }
 
-    fn retain(&mut self, now: Tick) {
+    fn retain_trimmed(&mut self) {
         for _ in 0..SLICE {
             let Some(id) = self.sweep.trimmed.pop_first() else { break };
             self.submit(id, LogOp::Retain);
         }
+    }
+
+    fn retain(&mut self, now: Tick) {
+        self.retain_trimmed();
         if self.sweep.trimmed.is_empty() {
             self.sweep.trimmed.append(&mut self.sweep.held);
         }
@@ -192,6 +212,7 @@ impl StorageActor {
         let now = now();
         let is_disk_slow = self.should_offload(now);
         let Some(slot) = self.slots.get_mut(id) else { return };
+        slot.apply_queue_hold();
         let has_work = slot.retention_limit().is_some_and(|it| slot.log.log().may_retire(now, it));
         if is_disk_slow || has_work && self.close_later.is_none() {
             return self.offload_step(id, OffloadTask::Retain);
@@ -330,6 +351,15 @@ impl Slot {
         Some(if follows { high.min(log.log_start_offset()) } else { high })
     }
 
+    /// Limits deletion by age to what the log's queues have finished, and returns that limit.
+    /// `None` if the log does not wait for queues.
+    fn apply_queue_hold(&mut self) -> Option<Offset> {
+        let waits = self.log.log().config().max_expired_bytes.is_some();
+        let finished_end = waits.then(|| self.high_watermark.queues.retention_limit());
+        self.log.keep_unfinished_from(finished_end);
+        finished_end
+    }
+
     /// Deletes some of the segments that exceed time or size retention, and notifies the partition
     /// of the new log start offset. Returns whether the step was too short for all of them.
     pub(super) fn retain(&mut self, now: Tick) -> Result<bool, StorageError> {
@@ -340,9 +370,7 @@ impl Slot {
         let is_disk_full = self.log.log().health().is_rejecting();
         let before = self.log.log().log_start_offset();
         let step_end = self.log.log().retention_step_end(Offset::ZERO).filter(|end| *end < limit);
-        let waits_for_queues = self.log.log().config().max_expired_bytes.is_some();
-        let finished_end = self.high_watermark.queues.retention_limit();
-        self.log.keep_unfinished_from(waits_for_queues.then_some(finished_end));
+        let finished_end = self.apply_queue_hold();
         let retained = self.log.apply_retention(now, step_end.unwrap_or(limit));
         let after = self.log.log().log_start_offset();
         if is_disk_full && after > before.max(unsaved) {
@@ -356,8 +384,9 @@ impl Slot {
         let has_more = step_end.is_some_and(|end| first >= end);
         if !has_more {
             let high = self.high_watermark.get().unwrap_or(limit);
-            let has_expired = waits_for_queues && self.log.log().may_have_expired(now, high);
-            self.high_watermark.queues.on_retention_checked(finished_end, has_expired);
+            let has_expired = finished_end.is_some() && self.log.log().may_have_expired(now, high);
+            let queues = &self.high_watermark.queues;
+            queues.on_retention_checked(finished_end.unwrap_or_default(), has_expired);
         }
         retained.map(|_| has_more)
     }

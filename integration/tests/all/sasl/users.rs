@@ -275,6 +275,8 @@ fn the_last_administrator_stays_and_an_acl_must_match_something() {
     let root = home.client("root", &broker.bootstrap(), &login("SCRAM-SHA-512", "root", SECRET));
     let run = |line: &str| home.ottla(&format!("{line} {root}"));
     assert!(run("users add app --consume t").unwrap().contains("Read Topic t, Read Group app\n"));
+    run("users add reports --consume t --group billing").unwrap();
+    assert!(run("users add billing --consume t").unwrap_err().contains("already in use"));
     assert!(run("users add other --consume a*b").unwrap_err().contains("match nothing"));
     let deny = "--add --deny-principal User:app --topic eu-pay*";
     assert!(run(&format!("acls {deny}")).unwrap_err().contains("--ignore matches-nothing"));
@@ -306,6 +308,8 @@ fn the_last_acl_that_allows_administration_stays() {
     acls("--add --allow-principal User:admin").unwrap();
     acls("--add --allow-principal User:alice --operation Describe").unwrap();
     let refusal = acls("--remove --force --allow-principal User:admin").unwrap_err();
+    assert!(refusal.contains("last-administrator"), "{refusal}");
+    let refusal = acls("--add --deny-principal User:*").unwrap_err();
     assert!(refusal.contains("last-administrator"), "{refusal}");
     // Without any ACL, the cluster is open again.
     acls("--remove --force").unwrap();

@@ -175,7 +175,9 @@ async fn list(caller: Caller) -> Reply<AclList> {
 async fn add(caller: Caller, query: Query<Ignore>, Body(body): Body<Acls>) -> Done {
     let new = body.parse()?;
     acls::check_matchable(&new, &query.names())?;
-    done(acls::create(&caller.admin().await?, &Vec::from_iter(&new)).await)
+    let admin = caller.admin().await?;
+    acls::check_addition(&admin, &new, &query.names()).await?;
+    done(acls::create(&admin, &Vec::from_iter(&new)).await)
 }
 
 async fn remove(caller: Caller, query: Query<Ignore>, Body(body): Body<Acls>) -> Done {

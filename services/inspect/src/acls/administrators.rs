@@ -49,17 +49,37 @@ pub async fn check_removal(
     let mut acls = cluster_acls(admin).await?.unwrap_or_default();
     let removed: Vec<_> =
         acls.extract_if(.., |acl| filters.iter().any(|it| it.matches(acl))).collect();
-    let grants_alter = |acl: &Acl| {
-        acl.permission == Permission::Allow
-            && matches!(acl.operation, Operation::Alter | Operation::All)
-    };
-    if !removed.iter().any(grants_alter) {
+    if !removed.iter().any(|acl| concerns_administration(acl, Permission::Allow)) {
         return Ok(());
     }
+    require_administrator(admin, &acls, ignored).await
+}
+
+/// Fails if the denials among the `new` ACLs would leave nobody who can administer the cluster.
+pub async fn check_addition(admin: &Admin, new: &[Acl], ignored: &[&str]) -> Result<(), Error> {
+    if !new.iter().any(|acl| concerns_administration(acl, Permission::Deny)) {
+        return Ok(());
+    }
+    let Some(mut acls) = cluster_acls(admin).await? else { return Ok(()) };
+    acls.extend(new.iter().filter(|acl| acl.kind == ResourceKind::Cluster).cloned());
+    require_administrator(admin, &acls, ignored).await
+}
+
+fn concerns_administration(acl: &Acl, permission: Permission) -> bool {
+    (acl.kind, acl.permission) == (ResourceKind::Cluster, permission)
+        && matches!(acl.operation, Operation::Alter | Operation::All)
+}
+
+/// Fails unless somebody could administer a cluster that has these `acls`.
+async fn require_administrator(
+    admin: &Admin,
+    acls: &BTreeSet<Acl>,
+    ignored: &[&str],
+) -> Result<(), Error> {
     let settings = authorizer(admin).await?.unwrap_or_default();
     let named = acls.iter().map(|acl| &acl.principal).chain(&settings.super_users);
     let mut candidates = named.filter_map(|it| Principal::parse(it)).chain([Principal::ANONYMOUS]);
-    if candidates.any(|it| administers(&settings, &acls, &it)) {
+    if candidates.any(|it| administers(&settings, acls, &it)) {
         return Ok(());
     }
     let why = "this would leave no known administrator, so nothing was changed: first allow \

@@ -4,7 +4,7 @@ mod files;
 mod rights;
 
 pub use files::{ClientFiles, new_password, properties_text};
-pub use rights::{Granted, UserRights, grant, is_super_user, word, words};
+pub use rights::{Granted, UserRights, check_default_group, grant, is_super_user, word, words};
 
 use crate::Error;
 

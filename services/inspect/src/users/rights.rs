@@ -10,8 +10,8 @@ use ottla_metadata::acl::{
 use serde::Deserialize;
 use utoipa::ToSchema;
 
-use crate::Error;
 use crate::acls::{self, covers, describe_if_enabled};
+use crate::{Error, groups};
 
 /// What a user may do. A final `*` makes a name a prefix.
 #[derive(Debug, Default, PartialEq, Eq, Deserialize, ToSchema)]
@@ -69,6 +69,26 @@ impl UserRights {
         acls::check_matchable(&acls, ignored)?;
         Ok(acls)
     }
+}
+
+/// Fails if the group with the name of a new `user`, which it gets by default, is somebody else's.
+pub async fn check_default_group(admin: &Admin, user: &str) -> Result<(), Error> {
+    let filter = AclFilter {
+        kind: Some(ResourceKind::Group),
+        name: Some(user.to_owned()),
+        ..AclFilter::default()
+    };
+    let named = describe_if_enabled(admin, filter).await?;
+    let is_granted = named.iter().any(|acl| acl.principal != format!("User:{user}"));
+    let found = groups::describe(admin, &[user.to_owned()]).await?;
+    let exists = found.iter().any(|(_, group)| group.is_ok() && !groups::is_absent(group));
+    if is_granted || exists {
+        return Err(Error::Invalid(format!(
+            "the group {user} is already in use, so nothing was changed: name the user's group, \
+             which may be that one"
+        )));
+    }
+    Ok(())
 }
 
 /// The outcome of [`grant`].

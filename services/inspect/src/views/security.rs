@@ -220,6 +220,9 @@ impl Viewer {
         let files = setup.files(name, &password, authority)?;
         let wanted = setup.rights.acls(name, ignored)?;
         self.require_absent(name).await?;
+        if !setup.rights.consume.is_empty() && setup.rights.groups.is_empty() {
+            users::check_default_group(&self.admin, name).await?;
+        }
         let granted = users::grant(&self.admin, name, wanted).await?;
         if let Err(error) = self.create_user(name, &password).await {
             granted.undo(&self.admin).await?;

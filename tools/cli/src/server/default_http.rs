@@ -63,7 +63,8 @@ mod tests {
     use super::*;
 
     fn address_with(setting: &str, is_in_image: bool) -> Option<&'static str> {
-        let sources = Sources { overrides: vec![setting.to_owned()], ..Sources::default() };
+        let environment = vec![("OTTLA_IN_IMAGE".to_owned(), is_in_image.to_string())];
+        let sources = Sources { file: None, environment, overrides: vec![setting.to_owned()] };
         address(&Settings::load(&sources).unwrap().settings, is_in_image)
     }
 

@@ -128,6 +128,8 @@ async fn add(
     }
     if given.is_native() {
         acls::check_matchable(&wanted, &given.values("ignore"))?;
+        let new = Vec::from_iter(wanted.iter().cloned());
+        acls::check_addition(admin, &new, &given.values("ignore")).await?;
     } else if let Some(why) = wanted.iter().find_map(acls::why_unmatchable) {
         // Kafka's tool adds such an ACL, and scripts may rely on that.
         eprintln!("WARN this ACL matches nothing: {why}");

@@ -10,7 +10,7 @@ use change::{Added, added, deleted, notices, warn_of_unknown, with_origin};
 use options::Entities;
 use ottla_client::admin::{ConfigChange, ConfigEntry, ConfigSource, ResourceKind};
 use ottla_client::{Admin, ClientError};
-use ottla_inspect::setting_names::check_deleted;
+use ottla_inspect::setting_names::{check_broker_keys, check_deleted};
 use serde_json::json;
 
 use crate::kit::secrets::shown;
@@ -92,6 +92,9 @@ impl ConfigsCommand<'_> {
                 }
                 if self.given.is_native() {
                     check_deleted(admin, resource, self.name(), &delete).await?;
+                    if resource == ResourceKind::Broker {
+                        check_broker_keys(add.keys())?;
+                    }
                     warn_of_unknown(resource, add.keys());
                 }
                 let notices = notices(resource, self.name(), &add);

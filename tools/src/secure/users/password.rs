@@ -5,8 +5,7 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use ottla_client::Admin;
-use ottla_inspect::users::{check_name, grant};
+use ottla_inspect::users::{check_default_group, check_name, grant};
 use ottla_metadata::acl::Acl;
 use ottla_sasl::{ITERATIONS, ScramMechanism};
 use serde_json::json;
@@ -35,12 +34,18 @@ pub(super) fn run(given: &ParsedArgs, user: &str, out: &mut Out) -> Result<(), S
     let mut result = json!({"user": user, "commandConfig": java, "librdkafkaConfig": librdkafka});
     let login = Login { files, trust: &trust, dir };
     let done = if given.has("add") {
-        let (rights, is_super_user) = block_on(async { login.add(&given.admin()?, acls).await })?;
+        let (rights, is_super_user) = block_on(async { login.add(given, acls).await })?;
         result["rights"] = json!(rights);
         let rights = rights::summary(&rights, is_super_user);
         format!("Created the user {user}{place}.\nRights:               {rights}")
     } else {
         block_on(login.change(given))?;
+        if given.may_log_in_as(user)? {
+            let new = java.display();
+            eprintln!(
+                "NOTE this command logs in as {user}: from now on, use the settings in {new}"
+            );
+        }
         format!("Changed the password of {user}{place}.")
     };
     let (java, librdkafka) = (java.display(), librdkafka.display());
@@ -57,7 +62,8 @@ struct Login<'a> {
 
 impl Login<'_> {
     /// Creates the user. Returns its rights, and whether it is a super user.
-    async fn add(&self, admin: &Admin, acls: Vec<Acl>) -> Result<(Vec<String>, bool), Stop> {
+    async fn add(&self, given: &ParsedArgs, acls: Vec<Acl>) -> Result<(Vec<String>, bool), Stop> {
+        let admin = &given.admin()?;
         let ClientFiles { user, mechanism, password, .. } = self.files;
         if !credentials(admin, user).await?.is_empty() {
             return Err(Stop::error(format!(
@@ -66,6 +72,9 @@ impl Login<'_> {
             )));
         }
         self.check_files()?;
+        if given.has("consume") && !given.has("group") {
+            check_default_group(admin, user).await?;
+        }
         let granted = grant(admin, user, acls).await?;
         granted.warnings.iter().for_each(|warning| eprintln!("WARN {warning}"));
         self.write_files()?;

@@ -33,7 +33,7 @@ pub(super) struct Holds {
     /// Whether the last retention check had to leave a segment.
     pub(super) delays_retention: bool,
     /// The offset from which records are not deleted by age, because a queue may wait for them.
-    pub(super) unfinished_from: Option<Offset>,
+    unfinished_from: Option<Offset>,
 }
 
 impl Holds {
@@ -57,6 +57,11 @@ impl Log {
     /// Keeps the records from `offset` on, whatever their age.
     pub(crate) fn keep_unfinished_from(&mut self, offset: Option<Offset>) {
         self.holds.unfinished_from = offset;
+    }
+
+    /// Lowers `limit` to the first record that a queue may wait for.
+    pub(super) fn finished_below(&self, limit: Offset) -> Offset {
+        self.holds.unfinished_from.map_or(limit, |unfinished| unfinished.min(limit))
     }
 
     /// Whether a pass or a repair has kept the last retention check from deleting a segment. Apply

@@ -129,7 +129,7 @@ impl Log {
             self.retire_first(now, too_much, Reason::Size, &mut retired)?;
             // Local retention loses no record, so a wrong date must not stop it (KAFKA-20609).
             let ignores_future = self.config.tiered.is_some();
-            let limit = high_watermark.min(self.holds.unfinished_from.unwrap_or(high_watermark));
+            let limit = self.finished_below(high_watermark);
             let (too_old, checked) =
                 self.count_too_old(now, self.age_limit(now), limit, ignores_future);
             self.retire_first(now, too_old, Reason::Age, &mut retired)?;
@@ -162,7 +162,8 @@ impl Log {
         let is_over_size = u64::try_from(self.config.retention_bytes)
             .is_ok_and(|bytes| self.size_in_bytes() - u64::from(first.size) >= bytes);
         first.end_offset <= start
-            || self.config.delete && (is_over_size || self.may_have_expired(now, limit))
+            || self.config.delete
+                && (is_over_size || self.may_have_expired(now, self.finished_below(limit)))
     }
 
     /// Whether the first segment may be past the log's retention, as far as memory shows.
