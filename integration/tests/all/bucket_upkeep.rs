@@ -118,7 +118,9 @@ fn a_deletion_that_fails_shows_in_the_log_and_in_doctor_until_it_works() {
 fn only_an_explicit_false_lets_the_last_restore_point_expire() {
     let (bucket, dir) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
     let mut first = start(bucket.path(), 1000);
-    wait_for("a restore point", PATIENCE, || is_intact(bucket.path()).then_some(()));
+    run(&first.bootstrap(), "topics --create --topic bills --partitions 1");
+    produce(&first.bootstrap(), "bills", "none", &["a:first".to_owned()]);
+    run(&first.bootstrap(), "backup now");
     first.stop();
     let without_bucket = OttlaOptions::default().data_dir(first.data_dir());
     let without_line = without_bucket
