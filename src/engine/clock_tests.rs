@@ -204,7 +204,8 @@ fn committed_offsets_expire() {
     System::new().block_on(async {
         let builder = Engine::ephemeral().without_listener().held_clock();
         let builder = builder.config("offsets.retention.minutes", 7 * 24 * 60);
-        let engine = &builder.start().await.expect("started");
+        let owned = builder.start().await.expect("started");
+        let engine = &owned;
         engine.topic("t").append(Batch::value("v")).await.expect("appended");
         let group = engine.group("g");
         group.commit("t", &BTreeMap::from([(0, Offset(1))])).await.expect("committed");
@@ -212,7 +213,7 @@ fn committed_offsets_expire() {
         assert_eq!(group.committed("t").await.expect("fetched")[&0].offset, Offset(1));
         pass(engine, DAY + HOUR).await;
         assert_eq!(group.committed("t").await, Ok(BTreeMap::new()));
-        engine.stop().await;
+        owned.stop().await;
     });
 }
 
