@@ -16,8 +16,8 @@ const CHUNK: usize = 256 * 1024;
 /// The number of positions per file that are probed for being cached.
 const PROBES: u64 = 16;
 /// The number of attempts to evict the files from the page cache. A page that a CPU still holds
-/// briefly survives one attempt and is evicted by the next.
-const ATTEMPTS: usize = 3;
+/// briefly survives one attempt, and a fast disk can load a page while it is being probed.
+const ATTEMPTS: usize = 20;
 
 /// The log files of a topic.
 pub(super) struct Files(Vec<PathBuf>);

@@ -113,7 +113,7 @@ fn near_keys(key: &str) -> Vec<String> {
         if let [first, second, after @ ..] = tail {
             edits.push([head, &[*second, *first], after].concat());
         }
-        for new in (b'a'..=b'z').chain(b'0'..=b'9').chain([b'.']) {
+        for new in (b'a'..=b'z').chain(b'0'..=b'9').chain(*b".") {
             edits.extend([tail, rest].map(|after| [head, &[new], after].concat()));
         }
     }

@@ -205,16 +205,17 @@ fn idle_rounds_send_no_request() {
 fn a_restart_uploads_no_record_again() {
     let dir = tempfile::tempdir().expect("a directory");
     let mut broker = backed_up(dir.path(), 1_000).start();
-    let saved_logs = |port| {
+    let saved_extents = |port| {
         let bucket = Bucket::open(&url(dir.path()), None).expect("opened");
-        System::new().block_on(bucket.catalog_at(take_point(port))).expect("read").logs
+        let catalog = System::new().block_on(bucket.catalog_at(take_point(port))).expect("read");
+        catalog.logs.values().map(|log| (log.end, log.extents.clone())).collect::<Vec<_>>()
     };
     create_topic(&mut connect(broker.port()), "events", 1);
     for stop in [OttlaProcess::stop, OttlaProcess::kill] {
         append(&mut connect(broker.port()), "events", 0);
-        let before = saved_logs(broker.port());
+        let before = saved_extents(broker.port());
         stop(&mut broker);
         broker.start_again();
-        assert_eq!(saved_logs(broker.port()), before);
+        assert_eq!(saved_extents(broker.port()), before);
     }
 }

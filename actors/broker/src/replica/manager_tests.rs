@@ -218,6 +218,9 @@ async fn start_in(dirs: &str, disk: CrashDisk, unknown: &str) -> Result<Broker, 
         ("listeners", "PLAINTEXT://127.0.0.1:0"),
         ("ottla.cores", "1"),
         ("ottla.unknown.logs", unknown),
+        // A node without an authorizer refuses a cluster that has ACLs.
+        ("authorizer.class.name", "org.apache.kafka.metadata.authorizer.StandardAuthorizer"),
+        ("super.users", "User:ANONYMOUS"),
     ];
     Broker::start(Arc::new(Settings::with(pairs).unwrap()), Arc::new(disk)).await
 }
