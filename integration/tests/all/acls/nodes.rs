@@ -93,9 +93,9 @@ fn a_plaintext_cluster_gets_an_authorizer_and_a_client_id_makes_no_node() {
         assert_eq!(client.call(0, &EnvelopeRequest::default()).unwrap().error_code, 31);
     }
 
-    let remove = "--remove --force --cluster --ignore last-administrator";
-    for change in ["--add --deny-principal User:* --cluster", remove] {
-        let output = command_output(&format!("acls {change}"), &cluster.bootstrap());
+    for change in ["--add --deny-principal User:*", "--remove --force"] {
+        let command = format!("acls {change} --cluster --ignore last-administrator");
+        let output = command_output(&command, &cluster.bootstrap());
         assert!(output.contains("would shut out the nodes"), "{change}: {output}");
     }
     write_to_all_replicas(&mut cluster);

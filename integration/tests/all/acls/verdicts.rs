@@ -33,7 +33,8 @@ fn a_check_that_lacks_a_right_says_so_and_invents_no_fault() {
     expect("acls --remove --force --topic t", 0, "");
 
     // The broker answers differently once the user cannot write abort markers.
-    for right in ["Describe --transactional-id shop", "Alter --operation ClusterAction --cluster"] {
+    let markers = "Alter --operation ClusterAction --cluster --ignore last-administrator";
+    for right in ["Describe --transactional-id shop", markers] {
         deny(right);
         expect("doctor", 0, "may not describe all transactional ids");
     }
