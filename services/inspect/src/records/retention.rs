@@ -7,6 +7,7 @@ use kafka_protocol::messages::CreateTopicsRequest;
 use kafka_protocol::messages::create_topics_request::CreatableTopic;
 use ottla_client::admin::ResourceKind;
 use ottla_client::{Admin, NewRecord, Route};
+use ottla_config::DEFAULT_RETENTION_MS;
 use ottla_schema::iso_timestamp;
 use ottla_wire::codec::text;
 
@@ -15,8 +16,6 @@ use crate::{Error, now_ms};
 /// The name of the obstacle that [`Retention::check`] finds.
 pub const RETENTION: &str = "retention";
 
-/// Kafka's default, which is assumed for a topic whose settings are unknown.
-const DEFAULT_RETENTION_MS: i64 = 7 * 86_400_000;
 /// How long the controller may take to validate a topic.
 const VALIDATION_TIMEOUT_MS: i32 = 5_000;
 
@@ -50,7 +49,8 @@ impl TargetSettings {
         self.values.get(key).map(String::as_str)
     }
 
-    /// The topic's retention as of now; `None` if no timestamp makes it delete a record.
+    /// The topic's retention as of now, or the default if it is unknown; `None` if no timestamp
+    /// makes it delete a record.
     #[must_use]
     pub fn retention(&self, topic: &str) -> Option<Retention> {
         let known_ms: Option<i64> = self.get("retention.ms").and_then(|it| it.parse().ok());
