@@ -7,7 +7,7 @@ use futures_util::{StreamExt, stream};
 use kafka_protocol::error::ResponseError;
 use kafka_protocol::messages::MetadataRequest;
 use ottla_client::IsolationLevel::{self, ReadCommitted, ReadUncommitted};
-use ottla_client::admin::{OffsetSpec, ResourceKind};
+use ottla_client::admin::{ConfigSource, OffsetSpec, ResourceKind};
 use ottla_client::{Admin, ClientError, Route};
 use ottla_config::{DEFAULT_RETENTION_MS, MAX_EXPIRED_BYTES};
 use ottla_metadata::mirror::{Attention, DifferenceKind, MirrorState, MirrorStatus, TopicStatus};
@@ -149,8 +149,8 @@ async fn cleaning_of(
             for entry in config.into_iter().flatten() {
                 if entry.name == "cleanup.policy" {
                     cleaning.is_compacted |= entry.value.is_some_and(|it| it.contains("compact"));
-                } else if entry.name == MAX_EXPIRED_BYTES {
-                    // A copy has this setting if the retention of its source waits for queues.
+                } else if entry.name == MAX_EXPIRED_BYTES && entry.source == ConfigSource::TOPIC {
+                    // A copy has this override if the retention of its source waits for queues.
                     let expired_ms = Some(now_ms() - DEFAULT_RETENTION_MS);
                     cleaning.source_drops_before_ms = expired_ms;
                     cleaning.copy_drops_before_ms = expired_ms.filter(|_| topic.cut_over.is_some());
