@@ -2,7 +2,7 @@
 
 /// A description of the valid values, for error messages.
 pub(crate) const ALLOWED: &str = "error, warn, info, debug, trace or off, or a list with \
-     per-module levels, such as info,ottla_core::group=debug";
+     per-module levels, such as info,ottla::group=debug";
 
 /// Normalizes a level name, ignoring case. Accepts the spellings of Kafka and other tools.
 #[must_use]
@@ -67,18 +67,18 @@ mod tests {
         }
         assert_eq!(log_filter("warning").as_deref(), Ok("warn,openraft=off"));
         assert_eq!(log_filter("trace").as_deref(), Ok("trace"));
-        let some = "INFO, ottla_core::group=DEBUG";
-        let expected = "info,ottla_core::group=debug,openraft=off";
+        let some = "INFO, ottla::group=DEBUG";
+        let expected = "info,ottla::group=debug,openraft=off";
         assert_eq!(log_filter(some).as_deref(), Ok(expected));
         assert_eq!(log_filter("info,openraft=debug").as_deref(), Ok("info,openraft=debug"));
-        assert_eq!(log_filter("ottla_core").as_deref(), Ok("ottla_core"));
+        assert_eq!(log_filter("ottla_log").as_deref(), Ok("ottla_log"));
     }
 
     #[test]
     fn an_invalid_level_is_named() {
         assert_eq!(log_filter("verbose"), Err("verbose"));
         assert_eq!(log_filter("info,loud"), Err("loud"));
-        assert_eq!(log_filter("ottla_core=loud"), Err("ottla_core=loud"));
+        assert_eq!(log_filter("ottla_log=loud"), Err("ottla_log=loud"));
         assert_eq!(log_filter(""), Err(""));
     }
 }

@@ -10,7 +10,7 @@ pub const ROOT_LOGGER: &str = "root";
 
 /// The loggers that can have their own level, one per part. They are written with dots because
 /// Kafka's tools do not accept colons in names.
-pub const LOGGERS: [&str; 43] = [
+pub const LOGGERS: [&str; 31] = [
     "openraft",
     "ottla",
     "ottla.audit",
@@ -42,19 +42,6 @@ pub const LOGGERS: [&str; 43] = [
     "ottla.tls",
     "ottla.transaction",
     "ottla.zookeeper",
-    // The names of earlier releases.
-    "ottla_actors.client",
-    "ottla_actors.controller",
-    "ottla_actors.group",
-    "ottla_actors.partition",
-    "ottla_actors.protocol",
-    "ottla_actors.replica",
-    "ottla_actors.requests",
-    "ottla_actors.storage",
-    "ottla_core.controller",
-    "ottla_core.group",
-    "ottla_core.partition",
-    "ottla_core.storage",
 ];
 
 /// The interface to this process's log filter.

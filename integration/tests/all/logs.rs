@@ -99,13 +99,13 @@ fn levels_change_while_the_broker_runs() {
     let alter = ["configs", "--alter", "--entity-type", "broker-loggers", "--entity-name", "1"];
     let refused = call(&broker, &[&alter[..], &["--add-config", "root=LOUD"]].concat());
     assert!(!refused.status.success());
-    tool(&broker, &[&alter[..], &["--add-config", "ottla_core.storage=DEBUG"]].concat());
-    assert!(loggers(&broker).contains("ottla_core.storage=DEBUG"), "{}", loggers(&broker));
-    assert!(loggers(&broker).contains("ottla_core.group=INFO"), "{}", loggers(&broker));
-    tool(&broker, &[&alter[..], &["--delete-config", "ottla_core.storage"]].concat());
-    tool(&broker, &[&alter[..], &["--add-config", "ottla_actors.protocol=DEBUG"]].concat());
+    tool(&broker, &[&alter[..], &["--add-config", "ottla.storage=DEBUG"]].concat());
+    assert!(loggers(&broker).contains("ottla.storage=DEBUG"), "{}", loggers(&broker));
+    assert!(loggers(&broker).contains("ottla.group=INFO"), "{}", loggers(&broker));
+    tool(&broker, &[&alter[..], &["--delete-config", "ottla.storage"]].concat());
+    tool(&broker, &[&alter[..], &["--add-config", "ottla.network=DEBUG"]].concat());
     wait_for("a debug line", LIMIT, || broker.log().contains("connection closed").then_some(()));
-    tool(&broker, &[&alter[..], &["--delete-config", "ottla_actors.protocol"]].concat());
+    tool(&broker, &[&alter[..], &["--delete-config", "ottla.network"]].concat());
 
     let defaults = ["configs", "--alter", "--broker-defaults"];
     let refused =

@@ -55,23 +55,6 @@ const LOGGERS: &[(&str, &[&str])] = &[
     ("ottla::tls", &["ottla_broker::tls", "ottla_tls"]),
     ("ottla::transaction", &["ottla_coordinator::transaction", "ottla_broker::transaction"]),
     ("ottla::zookeeper", &["ottla_bridge", "ottla_broker::zookeeper", "ottla_zookeeper"]),
-    // The names of earlier releases.
-    ("ottla_actors::client", &["ottla_client"]),
-    ("ottla_actors::controller::consensus", &["ottla_quorum"]),
-    (
-        "ottla_actors::controller",
-        &["ottla_broker::controller", "ottla_broker::lifecycle", "ottla_quorum"],
-    ),
-    ("ottla_actors::runtime", &["ottla_runtime"]),
-    ("ottla_actors", &["ottla_broker", "ottla_client", "ottla_quorum", "ottla_runtime"]),
-    ("ottla_core::base", &["ottla_wire::base"]),
-    ("ottla_core::client", &["ottla_client::machine"]),
-    ("ottla_core::controller", &["ottla_metadata"]),
-    ("ottla_core::group", &["ottla_coordinator::group"]),
-    ("ottla_core::partition", &["ottla_log::partition"]),
-    ("ottla_core::record", &["ottla_wire::record"]),
-    ("ottla_core::storage", &["ottla_log::storage"]),
-    ("ottla_core", &["ottla_wire", "ottla_coordinator", "ottla_log", "ottla_metadata"]),
 ];
 
 /// Replaces the logger names in a comma-separated list of `tracing` directives with the module
@@ -114,12 +97,12 @@ mod tests {
 
     #[test]
     fn logger_names_reach_their_modules() {
-        assert_eq!(resolve("info,ottla_core::group=debug"), "info,ottla_coordinator::group=debug");
-        assert_eq!(resolve("ottla_actors::storage::jobs"), "ottla_broker::storage::jobs");
-        assert_eq!(resolve("ottla_core_x=warn,ottla_log=off"), "ottla_core_x=warn,ottla_log=off");
+        assert_eq!(resolve("info,ottla::quorum=debug"), "info,ottla_quorum=debug");
+        assert_eq!(resolve("ottla::storage::segment"), "ottla_log::storage::segment");
+        assert_eq!(resolve("ottla_log=off,ottla::tlsx=warn"), "ottla_log=off,ottla::tlsx=warn");
         assert_eq!(resolve("ottla::cli::server=off"), "ottla_cli::server=off");
-        let nested = resolve("ottla_actors::client=trace,ottla_actors=warn");
-        assert!(nested.ends_with("ottla_runtime=warn,ottla_client=trace"), "{nested}");
+        let nested = resolve("ottla::client::app=trace,ottla::client=warn");
+        assert_eq!(nested, "ottla_client=warn,ottla_client::app=trace");
     }
 
     #[test]
@@ -131,7 +114,7 @@ mod tests {
 
     #[test]
     fn every_logger_can_be_set_at_run_time() {
-        for (logger, _) in LOGGERS.iter().filter(|(logger, _)| logger.starts_with("ottla::")) {
+        for (logger, _) in LOGGERS {
             assert!(DOCUMENTED.contains(&logger.replace("::", ".").as_str()), "{logger}");
         }
     }
@@ -140,7 +123,6 @@ mod tests {
     fn no_documented_logger_is_left_unresolved() {
         for logger in DOCUMENTED {
             let modules = resolve(&logger.replace('.', "::"));
-            assert!(!modules.contains("ottla_core") && !modules.contains("ottla_actors"));
             assert!(!logger.contains('.') || modules.contains("ottla_"), "{logger}");
         }
     }

@@ -281,9 +281,9 @@ mod tests {
     fn the_level_of_a_logger_is_the_closest_one() {
         let mut levels = Levels { base: "info,openraft=off".to_owned(), loggers: BTreeMap::new() };
         assert_eq!((levels.of(ROOT_LOGGER), levels.of("openraft")), ("info", "off"));
-        levels.loggers.insert(module("ottla_core.group"), "debug");
-        assert_eq!(levels.of("ottla_core.group"), "debug");
-        assert_eq!(levels.of("ottla_core.groups"), "info");
+        levels.loggers.insert(module("ottla.group"), "debug");
+        assert_eq!(levels.of("ottla.group"), "debug");
+        assert_eq!(levels.of("ottla.groups"), "info");
         levels.loggers.insert("openraft".to_owned(), "warn");
         assert_eq!(levels.of("openraft"), "warn");
     }
