@@ -16,8 +16,6 @@ use crate::values::FromValue;
 /// The key that lets a replica outside the ISR lead.
 pub const UNCLEAN_ELECTION: &str = "unclean.leader.election.enable";
 
-const RETENTION_MS: &str = "log.retention.ms";
-
 /// Keys that accept a dynamic value, as in Kafka, but that a start needs before it has one.
 const READ_BEFORE_METADATA: [&str; 2] = ["config.providers", "num.recovery.threads.per.data.dir"];
 
@@ -37,7 +35,7 @@ pub enum Holder {
     ClientMetrics,
 }
 
-/// Why a stored value does not do what its text suggests, or did not until the upgrade.
+/// Why a stored value does not do what its text suggests.
 #[derive(Debug)]
 #[non_exhaustive]
 pub enum Remark {
@@ -47,8 +45,6 @@ pub enum Remark {
     Held,
     /// It is set for one broker, but counts only for a topic or the cluster.
     NotPerBroker,
-    /// Earlier releases ignored it, and it now takes effect.
-    FormerlyIgnored,
     /// Ottla does not act on its key, for this reason.
     NoEffect(&'static str),
     /// A broker reads its key only when it starts.
@@ -74,9 +70,6 @@ impl fmt::Display for Remark {
             Self::NotPerBroker => {
                 f.write_str("is inactive: it counts only for a topic or for all brokers")
             }
-            Self::FormerlyIgnored => {
-                f.write_str("now takes effect, although earlier releases ignored this value")
-            }
             Self::NoEffect(reason) => {
                 let reason = reason.trim_start_matches("no effect; ").trim_end_matches('.');
                 write!(f, "has no effect in Ottla: {reason}")
@@ -101,15 +94,6 @@ impl Definition {
             }
             _ => Err(error),
         })
-    }
-
-    /// Whether releases up to 0.3.0 accepted `text`, which means `value`, and then ignored it.
-    fn was_ignored(&self, text: &str, value: &Value) -> bool {
-        match (self.name, value) {
-            (UNCLEAN_ELECTION, _) => !matches!(text.trim(), "true" | "false"),
-            (RETENTION_MS, Value::Long(ms)) => *ms < -1,
-            _ => self.scope == Scope::DynamicBroker && text != text.trim(),
-        }
     }
 }
 
@@ -142,18 +126,13 @@ impl Holder {
         self.value(stored, key) == Some(true)
     }
 
-    /// The text to store when `key` is set to `text`. A value that earlier releases would ignore is
-    /// respelled: their nodes then obey it, and it can be told from the values that they stored.
+    /// The text to store when `key` is set to `text`: never one that is [`Remark::Held`].
     #[must_use]
     pub fn text_to_store(self, key: &str, text: &str) -> String {
-        let respelled = self.definition(key).and_then(|definition| {
-            let value = definition.parse_stored(key, text).ok()?;
-            definition.was_ignored(text, &value).then(|| match definition.name {
-                RETENTION_MS => "-1".to_owned(),
-                _ => value.to_string(),
-            })
+        let is_held = self.definition(key).is_some_and(|definition| {
+            definition.parse_stored(key, text).is_ok_and(|value| is_held(definition, text, &value))
         });
-        respelled.unwrap_or_else(|| text.to_owned())
+        if is_held { "true" } else { text }.to_owned()
     }
 
     /// What an operator should know about `key` being stored as `text`, if anything.
@@ -178,12 +157,10 @@ impl Holder {
 
     fn remark_on_valid(self, definition: &Definition, text: &str, value: &Value) -> Option<Remark> {
         let is_unclean = definition.name == UNCLEAN_ELECTION;
-        let was_ignored = definition.was_ignored(text, value);
         Some(match definition.standing {
             Standing::Noted(reason) | Standing::Old(reason) => Remark::NoEffect(reason),
             _ if is_unclean && self == Self::Broker => Remark::NotPerBroker,
-            _ if is_unclean && was_ignored && *value == Value::Boolean(true) => Remark::Held,
-            _ if was_ignored => Remark::FormerlyIgnored,
+            _ if is_held(definition, text, value) => Remark::Held,
             _ if READ_BEFORE_METADATA.contains(&definition.name) => {
                 Remark::NoEffect("only a value in the static settings counts")
             }
@@ -193,6 +170,11 @@ impl Holder {
             _ => return None,
         })
     }
+}
+
+/// Whether `text` allows unclean elections in a spelling that releases up to 0.3.0 ignored.
+fn is_held(definition: &Definition, text: &str, value: &Value) -> bool {
+    definition.name == UNCLEAN_ELECTION && *value == Value::Boolean(true) && text.trim() != "true"
 }
 
 /// The items of a stored list. Unlike [`Holder::value`], this does not allocate.

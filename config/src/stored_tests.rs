@@ -21,7 +21,7 @@ fn an_ignored_value_takes_effect_unless_it_allows_unclean_elections() {
     assert_eq!(Holder::Topic.text_to_store(UNCLEAN_ELECTION, "True"), "true");
     let remark = |text| Holder::Cluster.remark(UNCLEAN_ELECTION, text);
     assert!(matches!(remark("TRUE"), Some(Remark::Held)));
-    assert!(matches!(remark("FALSE"), Some(Remark::FormerlyIgnored)));
+    assert!(remark("FALSE").is_none());
     assert!(remark("false").is_none());
 }
 

@@ -17,8 +17,7 @@ use crate::values::Layer;
 /// The variables that hold the cluster id.
 const CLUSTER_IDS: [&str; 3] = ["CLUSTER_ID", "KAFKA_CLUSTER_ID", "KAFKA_KRAFT_CLUSTER_ID"];
 
-/// The address that `docker run -p 9092:9092` opens. Ottla's image implies this variable, and
-/// images from the Dockerfile of an earlier release set it.
+/// The address that `docker run -p 9092:9092` opens. Ottla's image implies this variable.
 const IMAGE_DEFAULT: (&str, &str) = ("KAFKA_ADVERTISED_LISTENERS", "PLAINTEXT://localhost:9092");
 
 /// Keys that an empty variable does not clear. Compose turns an undefined `${NAME}` into an empty
@@ -125,13 +124,8 @@ impl Environment {
     /// that validation can reject it.
     fn take(&mut self, variable: &str, key: String, value: &str) {
         let definition = definition_of(&key).map(|(_, definition)| definition);
-        // Earlier releases did not act on these keys, and started whatever their variables held.
-        let was_ignored =
-            ["group.consumer.", "group.coordinator.", "group.share.", "group.streams.", "share."]
-                .iter()
-                .any(|prefix| key.starts_with(prefix));
         let foreign = definition.is_some_and(|definition| {
-            (definition.standing != Standing::Honoured || was_ignored)
+            definition.standing != Standing::Honoured
                 && !definition.is_unsupported_protection()
                 && definition.parse_as(&key, value).is_err()
         });
