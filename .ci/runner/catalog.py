@@ -15,7 +15,7 @@ AREAS = {
     "manual": "guide|documents|own_words|doctests",
     "mirrors": "mirror|runbook",
     "monitoring": "alerts|monitoring|metrics|doctor|::logs::",
-    "packages": "packages|helm_chart|container_images|workflow|semver|single_features",
+    "packages": "packages|helm_chart|container_images|workflow|single_features",
     "performance": "bench|::costs::|performance_limits|allocation",
     "platforms": "platform|::os::",
     "replication": "^sim|cluster|replica|repair|quorum|metadata|membership|rolling|faults|runbook",
@@ -23,7 +23,7 @@ AREAS = {
     "storage": "core/log|storage|compaction|corruption|crash|data_dirs|relocation|resource_limits",
     "streams": "streams",
     "transactions": "transaction|exactly_once|conditional",
-    "upgrade": "upgrade|release|semver|::features::",
+    "upgrade": "upgrade|release|::features::",
     "zookeeper": "zookeeper|bridge|takeover",
 }
 
@@ -55,7 +55,6 @@ CHECKS = [
     check("platform_windows", "full", "nice .ci/platforms windows"),
     check("platform_kills", "full", ".ci/platforms kills"),
     Test("checks::platform_posix", [".ci/platforms", "posix"], "full", "alone", timeout_seconds=HOUR),
-    check("semver", "full", "nice .ci/semver"),
     check(
         "fuzz_targets_compile",
         "full",

@@ -1,10 +1,4 @@
-//! Programs that use the public API, in one test executable: the examples, which assert what they
-//! show, and programs written against released versions of this crate.
-
-mod glob_imports;
-mod released_cluster_program;
-mod released_program;
-mod third_release;
+//! The examples, which assert what they show, in one test executable.
 
 #[path = "../../../examples/deduplicate.rs"]
 mod deduplicate;

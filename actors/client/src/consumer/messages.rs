@@ -134,6 +134,3 @@ pub(super) enum Completion {
         response: Result<Vec<(TopicName, i16)>, ClientError>,
     },
 }
-
-// The names that earlier releases exported.
-pub use self::{RunLookup as Question, StateChanged as Look, Stop as Gone};

@@ -56,6 +56,3 @@ pub(super) enum Completion {
     /// The result of an InitProducerId request.
     ProducerIdInitialized(Result<InitProducerIdResponse, ClientError>),
 }
-
-// The names that earlier releases exported.
-pub use self::{Close as Gone, SkipLinger as Hurry};

@@ -89,8 +89,6 @@ pub struct Counters {
     pub failed: u64,
     /// Input offsets that were deleted before they were read, if the application skips those.
     pub expired: u64,
-    /// Always 0: an instance stops if the earlier rows that a join needs do not fit in memory.
-    pub evicted_rows: u64,
 }
 
 /// A batch for a sink or a changelog.
