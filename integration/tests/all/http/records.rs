@@ -114,15 +114,8 @@ fn an_export_is_imported_byte_for_byte() {
     assert_eq!(extra["written"], 1);
     let whole = r#"{"Timestamp":"1.8E+12","Value":"a","Note":"b"}"#;
     assert_eq!(texts(search(&http, "t", "contains=Note")), [whole]);
-    let ignoring = |csv: &str| {
-        http.send("POST", "/api/topics/t/import?format=csv&ignore_columns=true", csv.as_bytes())
-    };
-    let extra = ignoring("Timestamp,Value,Note,Blank,\n1.8E+12,alone,b,,c").ok();
-    assert_eq!(extra, json!({"written": 1, "ignored_columns": ["note", "column 5"]}));
-    assert_eq!(texts(search(&http, "t", "contains=alone")), ["alone"]);
-    ignoring("key,value,note\nnoted,a,b").ok();
-    assert_eq!(search(&http, "t", "key=noted")[0]["headers"], json!([]));
-    assert_refused(ignoring("id,name\n1,a"), 422, "line 1: no column is named value");
+    let unknown = "/api/topics/t/import?format=csv&ignore_columns=true";
+    assert_refused(http.send("POST", unknown, b"id,value\n1,a"), 422, "ignore_columns");
     let typed = "/api/topics/t/import?format=csv&key_field=n&use_schema=true";
     http.send("POST", typed, b"n\n12\n").ok();
     assert_eq!(texts(search(&http, "t", "key=12")), [r#"{"n":12}"#]);

@@ -54,9 +54,6 @@ pub(super) struct ImportOptions {
     keep_timestamps: bool,
     /// The column or field that gives the key. Each row or line is then a value.
     key_field: String,
-    /// Takes a table's column `value` as the value, and leaves out the columns that an export
-    /// lacks. The response names those in `ignored_columns`.
-    ignore_columns: bool,
     /// The line of a table's header, from 1. The lines above it are skipped.
     header_line: Option<usize>,
     /// Encodes the values with the latest schema of the topic.
@@ -141,16 +138,13 @@ pub(super) async fn import(
     let encoder = encoder_for(&caller, &topic)?;
     let max_headers = caller.options().max_body_bytes / MIN_HEADER_BYTES;
     let read = move || options.into_inner().read(&file, encoder, max_headers);
-    let Contents { records, notes, ignored_columns } = caller.compute(read).await??;
+    let Contents { records, notes } = caller.compute(read).await??;
     check_retention(&caller, &topic, &records, &ignore).await?;
     let mut written = 0;
     send_all(&caller, records, &mut written).await.map_err(|error| after(written, error))?;
     let mut result = json!({"written": written});
     if !notes.is_empty() {
         result["notes"] = notes.into();
-    }
-    if !ignored_columns.is_empty() {
-        result["ignored_columns"] = ignored_columns.into();
     }
     Ok(web::Json(result))
 }
@@ -160,15 +154,11 @@ struct Contents {
     records: Vec<NewRecord>,
     /// How the file was understood, and warnings.
     notes: Vec<String>,
-    ignored_columns: Vec<String>,
 }
 
 impl ImportOptions {
     fn read(self, file: &[u8], mut encoder: Encoder, max_headers: usize) -> ApiResult<Contents> {
         let key_field = Some(self.key_field).filter(|name| !name.is_empty());
-        if self.ignore_columns && (key_field.is_some() || !matches!(self.format, FileFormat::Csv)) {
-            return Err(ApiError::new(422, "ignore_columns needs format=csv, and no key_field"));
-        }
         let latest = SchemaChoice::Version(Part::Value.subject(&encoder.topic), None);
         let schema = self.use_schema.then(|| encoder.schema(latest)).transpose()?;
         let import = Import {
@@ -188,8 +178,7 @@ impl ImportOptions {
         };
         let mut records = Vec::new();
         let mut headers = 0;
-        let read = if self.ignore_columns { Import::read_value_column } else { Import::read };
-        let texts = read(&import, &mut &*file, &mut encoder, &mut |mut record| {
+        let notes = import.read(&mut &*file, &mut encoder, &mut |mut record| {
             headers += record.headers.len();
             if headers > max_headers {
                 return Err(ApiError::new(413, "too many headers: split the file").into());
@@ -197,9 +186,7 @@ impl ImportOptions {
             record.timestamp.take_if(|it| *it == -1);
             Ok(push_bounded(&mut records, record)?)
         })?;
-        let (notes, ignored_columns) =
-            if self.ignore_columns { (Vec::new(), texts) } else { (texts, Vec::new()) };
-        Ok(Contents { records, notes, ignored_columns })
+        Ok(Contents { records, notes })
     }
 }
 

@@ -194,31 +194,6 @@ impl Import {
         read_items(text, &mut |item| sink(self.record_of_value(item, encoder)?))
     }
 
-    /// Like [`Self::read`], for a table whose column `value` is the value whatever stands beside
-    /// it. Returns the names of the columns that have text and are no part of a record.
-    pub fn read_value_column(
-        &self,
-        file: &mut dyn Read,
-        encoder: &mut Encoder,
-        sink: &mut Sink<'_>,
-    ) -> Result<Vec<String>> {
-        let text = as_utf8(file, self.encoding.as_deref()).map_err(invalid)?;
-        let mut table = Table::open(text, Some("value"), self.header_line).map_err(invalid)?;
-        if table.columns.is_empty() {
-            return Ok(Vec::new());
-        }
-        let (columns, others) = RecordColumns::without_others(&table.columns, self)
-            .map_err(at_line(table.header_line))?;
-        let mut ignored = BTreeMap::new();
-        while let Some(row) = table.next_row().map_err(invalid)? {
-            let filled = others.iter().filter(|(position, _)| !row.cell(*position).is_empty());
-            ignored.extend(filled.map(|(position, name)| (*position, name)));
-            let record = columns.record(row, encoder).and_then(|it| self.copy_of(it, encoder));
-            record.and_then(&mut *sink).map_err(at_line(row.line))?;
-        }
-        Ok(ignored.into_values().cloned().collect())
-    }
-
     fn read_table(
         &self,
         mut table: Table<'_>,

@@ -131,29 +131,6 @@ impl RecordColumns {
         Self::locate(columns, is_wanted, is_export).map(Some)
     }
 
-    /// Takes any table with the column `value` for one of records, and leaves other columns out.
-    /// Also returns the positions and names of those.
-    pub(super) fn without_others(
-        columns: &[Column],
-        import: &Import,
-    ) -> Result<(Self, Vec<(usize, String)>)> {
-        if !columns.iter().any(|column| normalized(&column.name) == "value") {
-            return Err(invalid("no column is named value"));
-        }
-        let is_wanted = |name: &str| match name {
-            "partition" => import.keep_partitions,
-            "timestamp" => import.keep_timestamps == Some(true),
-            _ => true,
-        };
-        let mut found = Self::locate(columns, is_wanted, true)?;
-        let others = found.others.drain(..).map(|(position, _)| match &columns[position] {
-            Column { name, is_named: true } => (position, normalized(name)),
-            Column { is_named: false, .. } => (position, format!("column {}", position + 1)),
-        });
-        let others = others.collect();
-        Ok((found, others))
-    }
-
     fn locate(
         columns: &[Column],
         is_wanted: impl Fn(&str) -> bool,
