@@ -62,6 +62,9 @@ pub const LOGIN_TAG: i32 = 1_003;
 /// The empty tagged field of DescribeTransactions and DescribeProducers that says that a
 /// transaction is in doubt.
 pub const IN_DOUBT_TAG: i32 = 1_004;
+/// The tagged field of a partition in a Produce response that has the log end offset at which a
+/// conditional append was rejected, as an INT64.
+pub const LOG_END_TAG: i32 = 1_000;
 /// The only client id to which a starting Ottla node responds.
 pub const STARTUP_PROBE_CLIENT_ID: &str = "ottla-startup-probe";
 

@@ -64,7 +64,7 @@ pub use cluster::Route;
 pub use config::ClientConfig;
 #[doc(hidden)]
 pub use connection::{
-    CONDITIONAL_APPEND_TAG, Connection, IDENTITY_TAG, IN_DOUBT_TAG, LOGIN_TAG,
+    CONDITIONAL_APPEND_TAG, Connection, IDENTITY_TAG, IN_DOUBT_TAG, LOG_END_TAG, LOGIN_TAG,
     STARTUP_PROBE_CLIENT_ID, STARTUP_TAG, SerialConnection,
 };
 pub use consumer::{Consumer, ConsumerConfig, ConsumerError, TransactionInput};

@@ -29,6 +29,7 @@ use kafka_protocol::messages::produce_response::{
 };
 use kafka_protocol::messages::{ProduceRequest, ProduceResponse};
 use kafka_protocol::protocol::StrBytes;
+use ottla_client::LOG_END_TAG;
 use ottla_coordinator::transaction::{AddMode, TransactionVersion};
 use ottla_log::partition::PartitionError;
 use ottla_log::storage::{AppendInfo, AppendOrigin};
@@ -65,6 +66,8 @@ const TOPIC_IDS: i16 = 13;
 const LEADERS: i16 = 10;
 /// The first version whose response has per-record errors.
 const RECORD_ERRORS: i16 = 8;
+/// The first version with tagged fields.
+const TAGGED_FIELDS: i16 = 9;
 /// The first version whose clients know TRANSACTION_ABORTABLE.
 const ABORTABLE: i16 = 11;
 /// The first version of transaction version 2.
@@ -507,6 +510,12 @@ fn failed(index: i32, rejected: AppendRejected, version: i16) -> PartitionProduc
                 .with_batch_index_error_message(message.map(StrBytes::from_string))
         });
         response.record_errors = records.collect();
+    }
+    if version >= TAGGED_FIELDS
+        && let Some(mismatch) = rejected.offset_mismatch
+    {
+        let log_end = Bytes::copy_from_slice(&mismatch.log_end.0.to_be_bytes());
+        response.unknown_tagged_fields.insert(LOG_END_TAG, log_end);
     }
     if version >= LEADERS
         && rejected.code == ResponseError::NotLeaderOrFollower

@@ -2,12 +2,14 @@
 
 use actix::{Context, Handler, Message};
 use kafka_protocol::error::ResponseError;
+use kafka_protocol::messages::produce_response::PartitionProduceResponse;
 use ottla_wire::base::{Offset, TopicPartition};
 use ottla_wire::record::{EXPECTED_OFFSET_HEADER, Header};
 use tokio::sync::oneshot;
 
 use super::handle::{ResultSink, Waiter, memory_footprint};
 use super::{Producer, ProducerActor};
+use crate::LOG_END_TAG;
 use crate::machine::accumulator::{NewRecord, Outputs, ProduceError, RecordMetadata};
 
 /// Why [`Producer::append_at`] failed.
@@ -46,9 +48,17 @@ impl From<ProduceError> for AppendAtError {
     }
 }
 
-/// Reads the log end offset from the error message of a rejected conditional append.
-pub(super) fn log_end_in(message: &str) -> Option<Offset> {
-    message.rsplit_once("but it ends at offset ")?.1.parse().ok().map(Offset)
+/// The log end offset at which a conditional append was rejected, if it was.
+pub(super) fn log_end_in(response: &PartitionProduceResponse) -> Option<Offset> {
+    let end = match response.unknown_tagged_fields.get(&LOG_END_TAG) {
+        Some(field) => i64::from_be_bytes(*field.first_chunk()?),
+        // A leader of 0.4.0, in a cluster that is being upgraded, has only this sentence.
+        None => {
+            let message = response.error_message.as_deref()?;
+            message.rsplit_once("but it ends at offset ")?.1.parse().ok()?
+        }
+    };
+    Some(Offset(end))
 }
 
 /// Sent by a `Producer` handle: send these records as one batch. The reply goes to the waiter.
@@ -119,5 +129,23 @@ impl Handler<AppendAt> for ProducerActor {
             &mut outputs,
         );
         self.drive(outputs, ctx);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_log_end_comes_from_its_field_unless_the_leader_sends_none() {
+        let sentence = "conditional append expected the log to end at offset 2, but it ends at \
+                        offset 3";
+        let mut response = PartitionProduceResponse::default();
+        assert_eq!(log_end_in(&response), None);
+        response.error_message = Some(sentence.into());
+        assert_eq!(log_end_in(&response), Some(Offset(3)));
+        response.error_message = Some("other words".into());
+        response.unknown_tagged_fields.insert(LOG_END_TAG, 4_i64.to_be_bytes().to_vec().into());
+        assert_eq!(log_end_in(&response), Some(Offset(4)));
     }
 }

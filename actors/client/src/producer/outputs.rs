@@ -269,7 +269,7 @@ fn partition_results(cluster: &Cluster, response: &ProduceResponse) -> Vec<Parti
                 base_offset: Offset(data.base_offset),
                 log_append_time: data.log_append_time_ms,
                 new_leader: data.error_code != 0 && cluster.apply_leader_hint(&hint),
-                log_end: data.error_message.as_deref().and_then(super::conditional::log_end_in),
+                log_end: super::conditional::log_end_in(data),
             });
         }
     }

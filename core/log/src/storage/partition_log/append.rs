@@ -78,7 +78,7 @@ pub struct OffsetMismatch {
 }
 
 impl OffsetMismatch {
-    /// The words before each offset in the error message, which clients parse.
+    /// The words before each offset in the error message, which clients of 0.4.0 parse.
     const EXPECTED: &str = "conditional append expected the log to end at offset ";
     const LOG_END: &str = ", but it ends at offset ";
 
