@@ -1,6 +1,6 @@
 //! The settings of a connector as its code sees them.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::fmt;
 use std::path::Path;
 use std::sync::{Arc, Mutex};
@@ -10,27 +10,7 @@ use regex::Regex;
 
 use crate::allowed::Allowed;
 use crate::setting::Kind;
-use crate::{Error, Problem, Result, Setting};
-
-/// Settings as they were written.
-pub type Properties = BTreeMap<String, String>;
-
-/// The release that created a connector, for the defaults that have changed since.
-#[doc(hidden)]
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
-#[non_exhaustive]
-pub enum Release {
-    /// 0.2 or an earlier one, or Kafka.
-    #[serde(rename = "0.2")]
-    UpTo02,
-    /// 0.3.
-    #[serde(rename = "0.3")]
-    Only03,
-    /// A later one.
-    #[default]
-    #[serde(rename = "later", other)]
-    Later,
-}
+use crate::{Error, Problem, Properties, Result, Setting};
 
 /// The whole keys that converters and transforms have noted.
 #[derive(Default)]
@@ -53,9 +33,6 @@ pub struct Config {
     pub(crate) secrets: Vec<String>,
     /// All sections share this.
     noted: Arc<Mutex<Noted>>,
-    /// The release that created the connector.
-    #[doc(hidden)]
-    pub created_by: Release,
 }
 
 impl Config {
@@ -102,7 +79,6 @@ impl Config {
             allowed,
             secrets: Vec::new(),
             noted: Arc::clone(&self.noted),
-            created_by: self.created_by,
         }
     }
 

@@ -28,21 +28,19 @@ mod transform;
 mod verify;
 mod worker;
 
-#[doc(hidden)]
-pub use config::Release;
-pub use config::{Config, Properties};
+pub use config::Config;
 pub use data::{Data, Field, Record, Schema, Text, Type, Value, View};
 pub use encodings::{FieldEncoding, RowEncodings};
 pub use error::{Error, ErrorKind, Problem, Result};
-pub use misspelt::misspelt_protection;
+pub(crate) use misspelt::misspelt_protection;
 pub use plugin::Plugins;
 pub use secret::{SECRET_KEY, new_secret_key};
-pub use setting::Setting;
+pub use setting::{Properties, Setting};
 pub use sink::{Epochs, Offsets, Sink, SinkRecord};
 pub use source::{Commits, Source, SourceContext};
 pub use status::{Progress, State, TaskStatus};
 pub use verify::{Pipeline, Verification};
 pub use worker::{
     ConnectorStatus, Creator, Host, OffsetEntry, Submission, Worker, WorkerBuilder, WorkerError,
-    merge_json,
+    merge_json, refused_connectors,
 };

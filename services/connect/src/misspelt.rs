@@ -11,14 +11,13 @@
 
 use std::collections::BTreeSet;
 
+use ottla_config::{dotted, edits_within};
+
 use crate::plugin::Plugin;
 use crate::{Config, Problem, Properties, Setting, task};
 
 /// Real keys of other connectors and of their runtimes that are one edit from one of ours.
 const LOOKALIKES: [&str; 4] = ["batch.seperator", "offset.storage.topic", "topic", "topics"];
-
-/// Whether the retry limits of the HTTP sink apply. They do, so only `true` is accepted.
-pub(crate) const RETRY_LIMIT: &str = "ottla.retry.limit.enable";
 
 /// The runtime's keys that have no definition.
 const UNDEFINED: [&str; 6] = [
@@ -77,7 +76,8 @@ impl Known {
     /// The name that is nearest to `key`, within `edits`.
     fn nearest(&self, key: &str, edits: usize) -> Option<&str> {
         let key = plain(key);
-        let near = self.names().filter_map(|name| Some((distance(&key, name, edits)?, name)));
+        let near =
+            self.names().filter_map(|name| Some((edits_within(&key, &plain(name), edits)?, name)));
         near.min().map(|(_, name)| name)
     }
 
@@ -107,13 +107,7 @@ impl Known {
 }
 
 fn plain(key: &str) -> String {
-    key.trim().to_lowercase().replace(['_', '-'], ".")
-}
-
-/// The edits from a [`plain`] key to `name`, if they are at most `limit`.
-fn distance(key: &str, name: &str, limit: usize) -> Option<usize> {
-    let is_comparable = key.chars().count().abs_diff(name.chars().count()) <= limit;
-    is_comparable.then(|| strsim::osa_distance(key, &plain(name))).filter(|it| *it <= limit)
+    dotted(key.trim())
 }
 
 fn value<'a>(written: &'a Properties, key: &str) -> &'a str {
@@ -154,7 +148,7 @@ fn meant_mask(key: &str) -> Option<String> {
         let ends = start.len() - PROTECTION_EDITS..=start.len() + PROTECTION_EDITS;
         ends.filter_map(move |end| {
             let (head, rest) = key.split_at_checked(end)?;
-            Some((distance(&plain(head), start, PROTECTION_EDITS)?, format!("{start}{rest}")))
+            Some((edits_within(&plain(head), start, PROTECTION_EDITS)?, format!("{start}{rest}")))
         })
     });
     near.min().map(|(_, mask)| mask).filter(|mask| mask != key)
@@ -191,8 +185,7 @@ fn misspelt_protections(written: &Properties) -> Vec<Problem> {
 
 /// Says why a stored connector with these settings does not run: a key resembles an exclusion, an
 /// include list or a mask that is unset. The values of secrets may be masked.
-#[must_use]
-pub fn misspelt_protection(settings: &Properties) -> Option<Problem> {
+pub(crate) fn misspelt_protection(settings: &Properties) -> Option<Problem> {
     misspelt_protections(settings).into_iter().next()
 }
 
@@ -210,20 +203,13 @@ pub(crate) fn find(
         .with_keys(plugin.other_keys.iter().chain(&UNDEFINED).copied())
         .with_keys(task::overrides())
         .with_keys(config.section_keys());
-    let dotted = plugin.runtime_settings().into_iter().map(|it| it.name);
+    let names = plugin.runtime_settings().into_iter().map(|it| it.name);
     let of_runtime = Known::default()
-        .with_keys(dotted.filter(|name| name.contains('.')))
+        .with_keys(names.filter(|name| name.contains('.')))
         .with_keys(config.section_keys());
     let is_new = |key: &&str| stored.get(*key) != written.get(*key);
     let mut problems = misspelt_protections(written);
     for key in given(written).filter(is_new) {
-        if key == RETRY_LIMIT {
-            let cure = "only true is supported: to retry without limit, remove this, max.retries \
-                        and behavior.on.error";
-            let is_true = value(written, key).eq_ignore_ascii_case("true");
-            problems.extend((!is_true).then(|| Problem::new(key, cure)));
-            continue;
-        }
         // An application's connector may read keys that it has not defined.
         let may_be_used = (plugin.uses_setting)(config, key) && !plain(key).starts_with("ottla.");
         let is_spared = LOOKALIKES.contains(&key)
@@ -339,13 +325,6 @@ mod tests {
         for keys in [real, "http.url http.api.uri", "errors.tolerence="] {
             assert_eq!(refusals("", keys), "");
         }
-    }
-
-    #[test]
-    fn retry_limits_can_be_enabled_but_not_disabled() {
-        assert_eq!(refusals("", "ottla.retry.limit.enable=True"), "");
-        let said = refusals("", "ottla.retry.limit.enable=false");
-        assert!(said.contains("remove this, max.retries and behavior.on.error"), "{said}");
     }
 
     #[test]

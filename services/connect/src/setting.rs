@@ -1,5 +1,7 @@
 //! The definitions of settings, and the check of a value against its definition.
 
+use std::collections::BTreeMap;
+
 use serde_json::json;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -12,6 +14,9 @@ pub(crate) enum Kind {
     Path,
 }
 
+/// Settings as they were written.
+pub type Properties = BTreeMap<String, String>;
+
 /// A setting that a connector understands.
 #[derive(Clone, Copy, Debug)]
 #[must_use]
@@ -21,8 +26,6 @@ pub struct Setting {
     pub(crate) default: Option<&'static str>,
     pub(crate) choices: &'static [&'static str],
     pub(crate) aliases: &'static [&'static str],
-    /// Whether releases up to 0.2 ignored it. The connectors that they have stored still do.
-    pub(crate) was_ignored: bool,
     doc: &'static str,
     is_required: bool,
     min: i64,
@@ -34,18 +37,7 @@ impl Setting {
     pub const fn string(name: &'static str, doc: &'static str) -> Self {
         let (kind, min, max) = (Kind::String, i64::MIN, i64::MAX);
         let (default, is_required) = (None, false);
-        Self {
-            name,
-            kind,
-            default,
-            choices: &[],
-            aliases: &[],
-            was_ignored: false,
-            doc,
-            is_required,
-            min,
-            max,
-        }
+        Self { name, kind, default, choices: &[], aliases: &[], doc, is_required, min, max }
     }
 
     /// An integer.
@@ -96,10 +88,6 @@ impl Setting {
     /// Accepts the setting under these names too.
     pub const fn aliases(self, aliases: &'static [&'static str]) -> Self {
         Self { aliases, ..self }
-    }
-
-    pub(crate) const fn formerly_ignored(self) -> Self {
-        Self { was_ignored: true, ..self }
     }
 
     /// Whether `key` is a name of one of `settings`.

@@ -16,6 +16,7 @@ mod error;
 mod placeholder;
 mod sink;
 mod source;
+mod upgrade;
 mod verify;
 
 pub use sink::PostgresSink;

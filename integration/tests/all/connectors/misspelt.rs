@@ -60,7 +60,7 @@ async fn only_a_misspelt_exclusion_stops_a_stored_connector() {
 
 #[actix::test]
 #[ignore = "gate"]
-async fn a_stored_sink_that_ignores_its_retry_limit_skips_nothing_until_that_is_changed() {
+async fn a_stored_sink_loses_the_retry_limit_that_it_ignored() {
     let broker = super::rig::quick().start();
     let bootstrap = broker.bootstrap();
     let worker = Worker::start(&bootstrap, "");
@@ -77,14 +77,17 @@ async fn a_stored_sink_that_ignores_its_retry_limit_skips_nothing_until_that_is_
     let change = |change: Value| {
         let (status, info) = worker.rest.call("PATCH", "/connectors/web/config", &change);
         assert_eq!(status, 200, "{info}");
-        info["ignored_settings"].to_string()
+        info["config"].clone()
     };
-    assert!(change(json!({"retry.backoff.ms": 1})).contains("max.retries"));
+    let config = change(json!({"retry.backoff.ms": 1}));
+    for key in ["max.retries", "behavior.on.error", "ottla.retry.limit.enable"] {
+        assert!(config.get(key).is_none(), "{config}");
+    }
     produce(&bootstrap, "t", "1\n2\n");
     for status in ["503 Busy", "503 Busy", "200 OK"] {
         let (stream, _, body) = receive(&listener);
         assert_eq!(body, "1");
         respond(stream, status, "");
     }
-    assert!(!change(json!({"max.retries": 1})).contains("max.retries"));
+    assert_eq!(change(json!({"max.retries": 1}))["max.retries"], "1");
 }

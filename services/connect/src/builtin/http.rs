@@ -119,10 +119,9 @@ impl Sink for HttpSink {
         Setting::int("http.request.timeout.ms", "The time limit of a request.").range(1, 240_000),
         Setting::int("http.timeout", "The same in seconds.").default("30").range(1, 240),
         Setting::int("retry.backoff.ms", "The shortest wait before a retry.").range(0, 3_600_000),
-        Setting::int("max.retries", "How often a failed request is repeated.").formerly_ignored(),
+        Setting::int("max.retries", "How often a failed request is repeated."),
         Setting::string("behavior.on.error", "What happens after those retries.")
-            .one_of(&["fail", "ignore", "log"])
-            .formerly_ignored(),
+            .one_of(&["fail", "ignore", "log"]),
     ];
     const OTHER_KEYS: &[&str] = &["batch.prefix", "batch.separator", "batch.suffix"];
 

@@ -278,10 +278,7 @@ impl Worker {
             is_sink: stored.is_sink(),
             config: self.shared.masked(&stored.properties),
             creator: stored.creator.as_ref().map(|it| it.principal.clone()),
-            ignored_settings: stored
-                .ignored
-                .clone()
-                .unwrap_or_else(|| self.shared.still_ignored(stored)),
+            ignored_settings: stored.ignored.clone().unwrap_or_default(),
             topics: current.flat_map(|it| it.topics.clone()).collect(),
             tasks: reports.into_iter().map(|it| it.status).collect(),
         }

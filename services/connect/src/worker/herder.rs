@@ -17,9 +17,10 @@ use tokio::time::{sleep, timeout};
 
 use super::actor::{ConnectorActor, ResetTopics, STOP_TIMEOUT};
 use super::assignor::{Assignor, Plan};
+use super::migration;
 use super::runner::Runner;
 use super::shared::{Shared, record};
-use super::tables::{STATUS, TOPICS_RESET, Tables, TaskId};
+use super::tables::{CONNECTOR, STATUS, TOPICS_RESET, Tables, TaskId};
 use crate::status::{Monitor, Report};
 use crate::task::{STOP_GRACE, ensure_topic};
 use crate::{Error, Result, TaskStatus};
@@ -134,6 +135,10 @@ fn apply(shared: &Shared, reader: &TableReader, records: Vec<ConsumerRecord>, ta
         let key = String::from_utf8_lossy(record.key.as_deref().unwrap_or_default());
         if *record.topic == *configs {
             tables.apply_config(&key, record.value.as_deref(), record.offset.0);
+            let name = key.strip_prefix(CONNECTOR);
+            if let Some(stored) = name.and_then(|it| tables.connectors.get_mut(it)) {
+                migration::convert(stored, &|settings, key| shared.effective(settings, key));
+            }
         } else {
             tables.apply_status(&key, record.value.as_deref());
         }
@@ -143,7 +148,7 @@ fn apply(shared: &Shared, reader: &TableReader, records: Vec<ConsumerRecord>, ta
 }
 
 /// Reads the topics to their ends before anything acts on them.
-async fn load(shared: &Shared) -> Result<TableReader> {
+pub(super) async fn load(shared: &Shared) -> Result<TableReader> {
     let topics = [&shared.storage.configs, &shared.storage.status];
     let partitions = topics.map(|topic| TopicPartition::new(topic.as_str(), 0));
     let (mut reader, mut tables) = (TableReader::start(&shared.client).await?, Tables::default());

@@ -6,6 +6,7 @@
 //! | file | provides |
 //! |---|---|
 //! | `tables` | the contents of the config and status topics |
+//! | `migration` | the conversion of what earlier releases have stored there |
 //! | `assignor` | the distribution of tasks in the consumer group |
 //! | `host` | what differs between a broker and a process of its own |
 //! | `shared` | the state that all of the following use |
@@ -13,14 +14,17 @@
 //! | `actor` | the actor of a task: its messages, and the order of its attempts |
 //! | `herder` | the worker's thread: reads the topics, starts and stops tasks, publishes reports |
 //! | `handle`, `submit`, `offsets`, `verify` | the calls of [`Worker`] |
+//! | `dry_run` | what a start would refuse |
 //! | `builder`, `submission` | the settings of the worker and of a connector |
 
 mod actor;
 mod assignor;
 mod builder;
+mod dry_run;
 mod handle;
 mod herder;
 mod host;
+mod migration;
 mod offsets;
 mod runner;
 mod shared;
@@ -30,6 +34,7 @@ mod tables;
 mod verify;
 
 pub use builder::WorkerBuilder;
+pub use dry_run::refused_connectors;
 pub use handle::{ConnectorStatus, Worker, WorkerError};
 pub use host::{Creator, Host};
 pub use offsets::OffsetEntry;

@@ -183,8 +183,7 @@ impl Runner {
         };
         held.config = task.config.clone();
         if monitor.update(|it| it.errors == 0) {
-            let mut settings = ignored::find(&plugin, &task, &stored.properties);
-            settings.extend(shared.still_ignored(stored));
+            let settings = ignored::find(&plugin, &task, &stored.properties);
             if !settings.is_empty() {
                 tracing::warn!(?settings, "ignoring settings that have no effect");
             }

@@ -1,6 +1,6 @@
 //! The state that a worker's handles, its thread and its tasks share.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use ottla_client::admin::OffsetSpec;
@@ -100,7 +100,9 @@ impl Shared {
         })?;
         let password = properties.remove(CREATOR_PASSWORD);
         let creator = stored.creator.clone().map(|it| Creator { password, ..it });
-        Ok(Stored { properties, creator, encrypted: None, ..stored.clone() })
+        let mut stored = Stored { properties, creator, encrypted: None, ..stored.clone() };
+        stored.apply_conversion();
+        Ok(stored)
     }
 
     /// The producer that fences a source which does not run. It writes nothing, so the worker's
@@ -140,6 +142,22 @@ impl Shared {
         self.settings.iter().filter_map(inherit).collect()
     }
 
+    fn own_settings(&self) -> Properties {
+        self.settings.iter().map(|(key, it)| (key.to_owned(), it.to_owned())).collect()
+    }
+
+    /// The trimmed value of `key` for a connector of the config topic, or the empty string. This
+    /// reads a file if the value has such a placeholder.
+    pub(super) fn effective(&self, properties: &Properties, key: &str) -> String {
+        let resolved = |text: &String| {
+            resolve(text, &self.own_settings(), Some(&self.allowed), &mut Vec::new())
+                .unwrap_or_else(|_| text.clone())
+        };
+        let value = properties.get(key).map(resolved);
+        let value = value.or_else(|| self.inherited(properties).remove(key));
+        value.unwrap_or_default().trim().to_owned()
+    }
+
     /// Resolves and checks a connector's settings. This reads files.
     pub(super) fn prepare(
         &self,
@@ -151,8 +169,7 @@ impl Shared {
         let plugin = self.plugin(properties).map_err(|problem| vec![problem])?;
         // Only what has come through neither HTTP nor a topic is known to be the operator's.
         let allowed = (creator.is_some() || !self.is_standalone).then(|| Arc::clone(&self.allowed));
-        let worker =
-            self.settings.iter().map(|(key, it)| (key.to_owned(), it.to_owned())).collect();
+        let worker = self.own_settings();
         let (mut values, mut secrets, mut problems) = (self.inherited(properties), vec![], vec![]);
         let policy =
             self.settings.get(OVERRIDE_POLICY).filter(|it| !it.eq_ignore_ascii_case("all"));
@@ -191,15 +208,6 @@ impl Shared {
         if problems.is_empty() { Ok((plugin, task)) } else { Err(problems) }
     }
 
-    /// The settings of a connector that stay ignored, as in releases up to 0.2. Obeying them after
-    /// an upgrade would make it fail, or drop records, in an outage that it used to outlast.
-    pub(super) fn still_ignored(&self, stored: &Stored) -> BTreeSet<String> {
-        let plugin = self.plugin(&stored.properties).ok();
-        let settings = plugin.into_iter().flat_map(|it| it.settings).filter(|it| it.was_ignored);
-        let given = settings.map(|it| it.name.to_owned()).filter(|key| !stored.get(key).is_empty());
-        given.filter(|key| stored.ignored.as_ref().is_none_or(|it| it.contains(key))).collect()
-    }
-
     /// Like [`Self::prepare`], for a stored connector.
     pub(super) fn task(
         &self,
@@ -207,14 +215,8 @@ impl Shared {
         monitor: Monitor,
         stop: StopSignal,
     ) -> Result<(Plugin, Task)> {
-        let Stored { mut properties, creator, .. } = self.decrypt(stored)?;
-        for key in self.still_ignored(stored) {
-            properties.remove(&key);
-        }
-        let mut prepared = self.prepare(&properties, creator.as_ref(), monitor, stop);
-        if let Ok((_, task)) = &mut prepared {
-            task.config.created_by = stored.created_by();
-        }
+        let Stored { properties, creator, .. } = self.decrypt(stored)?;
+        let prepared = self.prepare(&properties, creator.as_ref(), monitor, stop);
         // The settings were valid once, so a file with a secret may only be missing for now.
         prepared.map_err(|all| {
             Error::retriable(Vec::from_iter(all.iter().map(Problem::to_string)).join("; "))

@@ -8,7 +8,7 @@ use serde_json::{Value as Json, json};
 use super::handle::Reply;
 use super::shared::{CREATOR_PASSWORD, Shared};
 use super::tables::{CONNECTOR, Stored};
-use super::{Creator, Submission, Worker, WorkerError};
+use super::{Creator, Submission, Worker, WorkerError, migration};
 use crate::status::Monitor;
 use crate::{Config, Problem, Properties, SECRET_KEY, State, ignored, misspelt, secret};
 
@@ -69,13 +69,13 @@ impl Worker {
         };
         check_name(name, &mut properties)?;
         let validated = self.validate(&mut properties, creator.clone()).await;
-        let mut ignored = existing().and(validated)?.ignored;
+        let ignored = existing().and(validated)?.ignored;
         let _guard = self.begin_change().await?;
         let old = existing()?;
-        let mut new = self.seal(&properties, creator).await?;
-        ignored.extend(old.iter().flat_map(|old| self.kept_ignored(old, &new)));
-        new.ignored = Some(ignored);
-        new.created_by = Some(old.as_ref().map(Stored::created_by).unwrap_or_default());
+        let lookup = |settings: &Properties, key: &str| self.shared.effective(settings, key);
+        let created_by = Some(migration::inherit(old.as_ref(), &mut properties, &lookup));
+        let sealed = self.seal(&properties, creator).await?;
+        let new = Stored { ignored: Some(ignored), created_by, ..sealed };
         match &old {
             None => self.write_state(name, create_as.unwrap_or(State::Running)).await?,
             // A program that configures its connectors at each start does not interrupt them.
@@ -91,15 +91,6 @@ impl Worker {
         }
         self.write(format!("{CONNECTOR}{name}"), json!(new)).await?;
         Ok(old.is_none())
-    }
-
-    /// The settings that `old` has ignored, unless `new` changes or enables them.
-    fn kept_ignored(&self, old: &Stored, new: &Stored) -> BTreeSet<String> {
-        let keys = self.shared.still_ignored(new);
-        let is_carried_over = self.shared.still_ignored(old) == keys
-            && keys.iter().all(|key| old.get(key) == new.get(key))
-            && !new.get(misspelt::RETRY_LIMIT).eq_ignore_ascii_case("true");
-        if is_carried_over { keys } else { BTreeSet::new() }
     }
 
     /// Builds the record for the config topic, in which secrets are encrypted.

@@ -10,7 +10,7 @@ use serde_json::Value as Json;
 use super::Creator;
 use crate::status::Report;
 use crate::task::MAX_TASKS;
-use crate::{Config, Properties, Release, State};
+use crate::{Config, Properties, State};
 
 pub(super) const CONNECTOR: &str = "connector-";
 pub(super) const TARGET_STATE: &str = "target-state-";
@@ -39,10 +39,13 @@ pub(super) struct Stored {
     pub(super) creator: Option<Creator>,
     /// Absent from the records of Kafka's workers.
     pub(super) is_sink: Option<bool>,
-    /// The settings that have no effect. Absent from the records of releases up to 0.2.
+    /// The settings that have no effect.
     pub(super) ignored: Option<BTreeSet<String>>,
-    /// Outlasts changes of the settings. Absent from the records of releases up to 0.3.
-    pub(super) created_by: Option<Release>,
+    /// The release that created the connector. Only the migration interprets this.
+    pub(super) created_by: Option<String>,
+    /// The settings that the migration has set or removed, which `encrypted` does not reflect.
+    #[serde(skip)]
+    pub(super) converted: BTreeMap<&'static str, Option<&'static str>>,
     #[serde(skip)]
     pub(super) offset: i64,
 }
@@ -52,9 +55,13 @@ impl Stored {
         self.properties.get(key).map_or("", |value| value.trim())
     }
 
-    pub(super) fn created_by(&self) -> Release {
-        let writer = if self.ignored.is_some() { Release::Only03 } else { Release::UpTo02 };
-        self.created_by.unwrap_or(writer)
+    pub(super) fn apply_conversion(&mut self) {
+        for (key, value) in &self.converted {
+            match value {
+                Some(value) => self.properties.insert((*key).to_owned(), (*value).to_owned()),
+                None => self.properties.remove(*key),
+            };
+        }
     }
 
     pub(super) fn is_sink(&self) -> bool {
@@ -136,23 +143,5 @@ impl Tables {
 
     pub(super) fn tasks(&self) -> impl Iterator<Item = (TaskId, &Stored)> {
         self.connectors.iter().flat_map(|(name, it)| it.tasks(name).map(move |id| (id, it)))
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_record_tells_which_release_created_its_connector() {
-        for (fields, release) in [
-            ("", Release::UpTo02),
-            (r#", "ignored": []"#, Release::Only03),
-            (r#", "ignored": [], "created_by": "0.2""#, Release::UpTo02),
-            (r#", "ignored": [], "created_by": "9.9""#, Release::Later),
-        ] {
-            let record = format!(r#"{{"properties": {{}}{fields}}}"#);
-            assert_eq!(serde_json::from_str::<Stored>(&record).unwrap().created_by(), release);
-        }
     }
 }

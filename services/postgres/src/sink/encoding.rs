@@ -15,6 +15,7 @@ use super::offsets::OffsetStore;
 use super::render::{Family, INFINITE, Target, logical};
 use super::units;
 use crate::connection::Connection;
+use crate::upgrade::NOTE_INHERITED;
 
 /// As milliseconds this is the year 2286; as microseconds, April 1970.
 const USUAL_MILLIS: u64 = 10_000_000_000_000;
@@ -29,21 +30,6 @@ const MAX_DOUBTS: usize = 5;
 /// Settles a column whose plain rows have both units, so that each timestamp's size must decide.
 const MIXED: FieldEncoding = Plain;
 
-/// At the first start, lists under the empty topic those that an earlier release has written. A
-/// tolerant sink (`$2`) of 0.2.0, which has feeds, may have skipped what it could not read. A feed
-/// of events that began with an empty table shows that 0.1.1, which guessed, has not written it.
-const NOTE_INHERITED: &str = "
-    INSERT INTO {offsets} (connector, topic, partition, owner)
-    SELECT $1::text, '', -2, json_agg(DISTINCT split_part(topic, '@', 1)) FROM {offsets} o
-    WHERE connector = $1 AND partition >= 0 AND next_offset > 0
-        AND NOT ($2 AND EXISTS (SELECT FROM {offsets} WHERE connector = $1 AND partition = -1))
-        AND NOT EXISTS (
-            SELECT FROM {offsets} feed WHERE feed.connector = $1
-                AND split_part(feed.topic, ' <- ', 2) = split_part(o.topic, '@', 1)
-                AND CASE WHEN feed.partition = -1 THEN feed.owner::jsonb END
-                    @> '{\"was_empty\": true, \"origin\": [], \"cutoff\": {\"generation\": 0}}')
-    HAVING NOT EXISTS (SELECT FROM {offsets} WHERE connector = $1 AND (topic, partition) = ('', -2))
-    ON CONFLICT DO NOTHING";
 const LOAD: &str = "SELECT topic, owner FROM {offsets} WHERE connector = $1 AND partition = -2";
 const SAVE: &str = "
     INSERT INTO {offsets} AS t (connector, topic, partition, owner) VALUES ($1, $2, -2, $3)
@@ -150,7 +136,7 @@ fn adaptive_unit(target: Target) -> FieldEncoding {
 struct Undeclared {
     target: Target,
     is_event: bool,
-    /// Whether an earlier release has written it, whose reading must go on.
+    /// Whether its topic is listed as one whose encodings are guessed.
     is_inherited: bool,
     settled: Option<FieldEncoding>,
 }

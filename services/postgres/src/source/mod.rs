@@ -107,10 +107,7 @@ impl Source for PostgresSource {
 
     async fn run(config: &Config, context: &mut SourceContext) -> Result<()> {
         let mut settings = Settings::new(config).map_err(crate::error::invalid)?;
-        if state::has_nullable_keys(settings.prefix(), |it| context.offset(it)) {
-            settings.has_nullable_keys = true;
-            state::keep_nullable_keys(context, settings.prefix());
-        }
+        settings.has_nullable_keys = crate::upgrade::mark_nullable_keys(context, settings.prefix());
         // `ottla connect wait` ends when a running task shows no progress for a second.
         context.progress(Some(Progress::new("checking the slot and the tables", 0, 0)));
         let mut task = Task::open(&settings, context).await?;

@@ -11,9 +11,9 @@ use super::events::Events;
 use super::publication::{Listed, Publication};
 use super::scan;
 use super::settings::Settings;
-use super::state::has_nullable_keys;
 use super::table::Table;
 use crate::connection::{Connection, Row};
+use crate::upgrade::has_nullable_keys;
 
 /// Beside `synchronous_standby_names = '*'`, the slot is behind what the source has reported.
 const PROGRESS: &str = "SELECT greatest(confirmed_flush_lsn, \

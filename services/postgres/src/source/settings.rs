@@ -1,6 +1,6 @@
 //! The source's settings, under Debezium's names.
 
-use ottla_connect::{Config, Problem, Properties, Release, Setting};
+use ottla_connect::{Config, Problem, Properties, Setting};
 
 use super::filter::{Filter, Patterns};
 use super::mask::Mask;
@@ -223,8 +223,7 @@ impl Settings {
             requested: Patterns::new(REQUEST, requested)?,
             signal_table: signal_table.map(|it| it.replace('"', "")),
             sends_definitions: sends_definitions(config),
-            definitions_need_sink: config.get(DEFINITIONS).is_none()
-                && config.created_by == Release::Later,
+            definitions_need_sink: config.get(DEFINITIONS).is_none(),
             config: config.clone(),
             endpoint: Endpoint::default().configure("", config, &["database.", "driver."])?,
             slot,
@@ -352,14 +351,12 @@ pub fn request_definitions(source: &mut Properties) {
     }
 }
 
-/// By default only for the settings of a copy. Its consumers from the time of 0.2 know no such
-/// events, and the copies of 0.3 depend on them.
+/// By default only for the settings of a copy.
 fn sends_definitions(config: &Config) -> bool {
     if config.get(DEFINITIONS).is_some() {
         return config.boolean(DEFINITIONS);
     }
-    config.created_by != Release::UpTo02
-        && config.boolean(SNAPSHOT_TRUNCATE)
+    config.boolean(SNAPSHOT_TRUNCATE)
         && config.boolean(LOSSLESS_TYPES)
         && MigrationMode::of(config) == MigrationMode::Snapshot
         && !config.list("skipped.operations").contains(&"t")
@@ -427,30 +424,23 @@ mod tests {
         ("skipped.operations", "none"),
     ];
 
-    fn copy(release: Release, extra: (&str, &str)) -> Settings {
-        let mut config = Config::new(SETTINGS, COPY.into_iter().chain([extra]));
-        config.created_by = release;
-        Settings::new(&config).unwrap()
+    fn copy(extra: (&str, &str)) -> Settings {
+        Settings::new(&Config::new(SETTINGS, COPY.into_iter().chain([extra]))).unwrap()
     }
 
     #[test]
-    fn a_copy_keeps_the_events_of_the_release_that_created_it() {
-        for (release, choice, expected) in [
-            (Release::UpTo02, "", (false, false)),
-            (Release::UpTo02, "true", (true, false)),
-            (Release::Only03, "", (true, false)),
-            (Release::Later, "", (true, true)),
-            (Release::Later, "true", (true, false)),
-            (Release::Later, "false", (false, false)),
-        ] {
-            let it = copy(release, (DEFINITIONS, choice));
-            assert_eq!((it.sends_definitions, it.definitions_need_sink), expected, "{release:?}");
+    fn a_copy_sends_definitions_only_for_a_sink_unless_it_has_chosen() {
+        for (choice, sends, needs_sink) in
+            [("", true, true), ("true", true, false), ("false", false, false)]
+        {
+            let it = copy((DEFINITIONS, choice));
+            assert_eq!((it.sends_definitions, it.definitions_need_sink), (sends, needs_sink));
         }
     }
 
     #[test]
     fn a_converters_boolean_is_read_as_the_converter_reads_it() {
-        let with = |key| copy(Release::Later, (key, "False "));
+        let with = |key| copy((key, "False "));
         assert!(!with("value.converter.schemas.enable").sends_definitions);
         assert!(!with("value.converter.replace.null.with.default").fills_defaults());
     }

@@ -98,21 +98,6 @@ fn list_key(prefix: &str, list: &str) -> Value {
     json!({ "server": prefix, "part": list })
 }
 
-/// Whether the connector dates from 0.1.1, which took any unique index as a key. `offset` looks up
-/// a source partition.
-pub(super) fn has_nullable_keys<'a>(
-    prefix: &str,
-    offset: impl Fn(&Value) -> Option<&'a Value>,
-) -> bool {
-    let is_old = |it: &Value| it.get("system").is_some() && it.get("has_streamed").is_none();
-    offset(&list_key(prefix, "keys")).is_some() || offset(&position_key(prefix)).is_some_and(is_old)
-}
-
-/// Makes [`has_nullable_keys`] outlast the old position. No earlier release rewrites this offset.
-pub(super) fn keep_nullable_keys(context: &mut SourceContext, prefix: &str) {
-    context.set_offset(&list_key(prefix, "keys"), json!({ "nullable": true }));
-}
-
 impl State {
     pub(super) fn load(context: &SourceContext, prefix: &str) -> Result<Self> {
         let unreadable = |error| Error::fatal(format!("reset the unreadable offsets: {error}"));
