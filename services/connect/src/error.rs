@@ -29,6 +29,7 @@ pub struct Error {
     pub(crate) max_retries: Option<u32>,
     /// Whether the sink's own settings allow passing over the records.
     pub(crate) is_tolerated: bool,
+    pub(crate) needs_snapshot: bool,
 }
 
 impl Error {
@@ -39,6 +40,7 @@ impl Error {
             delay: Duration::ZERO,
             max_retries: None,
             is_tolerated: false,
+            needs_snapshot: false,
         }
     }
 
@@ -61,6 +63,12 @@ impl Error {
     #[must_use]
     pub fn retry_after(self, delay: Duration) -> Self {
         Self { delay, ..self }
+    }
+
+    /// A failure of a source that a request for a snapshot ends.
+    #[doc(hidden)]
+    pub fn needing_snapshot(message: impl fmt::Display) -> Self {
+        Self { needs_snapshot: true, ..Self::fatal(message) }
     }
 
     /// How the runtime reacts.

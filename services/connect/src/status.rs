@@ -59,6 +59,9 @@ pub struct TaskStatus {
     /// Why it is restarting, has failed, or has no worker.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub trace: Option<String>,
+    /// Whether it is a source that has failed, and goes on if it is asked for a snapshot.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub needs_snapshot: bool,
     /// What needs attention although the task continues.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub warning: Option<String>,

@@ -141,6 +141,7 @@ impl Attempts {
         let state = if retries { State::Restarting } else { State::Failed };
         self.runner.monitor.update(|it| {
             (it.state, it.trace, it.retries) = (state, Some(trace), failures);
+            it.needs_snapshot = error.needs_snapshot;
             it.errors += 1;
         });
         let max = settings.max_backoff.max(INITIAL_BACKOFF);

@@ -76,7 +76,7 @@ impl<'a> Task<'a> {
         let message = format!("the replication slot {name} {reason}, so changes may be missing");
         Err(match self.settings.snapshot_mode() {
             "when_needed" => Error::retriable(message),
-            _ => Error::fatal(format!(
+            _ => Error::needing_snapshot(format!(
                 "{message}: for a new snapshot of all tables, run `ottla connect snapshot {} \
                  TABLE`, stop the connector and delete its offsets, or set \
                  snapshot.mode=when_needed",

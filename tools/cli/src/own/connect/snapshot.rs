@@ -19,10 +19,7 @@ pub(super) async fn request(rest: &Rest, name: &str, tables: &[String]) -> Outco
         return Err(format!("{name} is no PostgreSQL source"));
     }
     let status = rest.get(&path_of(name, "/status")).await?;
-    // A source whose slot lacks changes has failed with the advice to run this command.
-    let has_gap = status["tasks"][0]["trace"]
-        .as_str()
-        .is_some_and(|it| it.contains("ottla connect snapshot"));
+    let has_gap = status["tasks"][0]["needs_snapshot"] == true;
     if status["connector"]["state"] != "RUNNING" && !has_gap {
         return Err(format!("{name} is not running: see `ottla connect explain {name}`"));
     }
