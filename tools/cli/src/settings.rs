@@ -3,7 +3,6 @@
 use std::path::{Path, PathBuf};
 
 use ottla_config::{Loaded, Settings, Sources};
-use ottla_tools::kit::{absolute, former_data_override, listed};
 
 use crate::failure::Failure;
 use crate::service::Service;
@@ -58,14 +57,7 @@ impl Arguments {
     /// Loads the settings from the defaults, the properties file, this process's environment and
     /// the overrides.
     pub(crate) fn load(&self) -> Result<Loaded, Failure> {
-        self.load_and_report(&ProcessEnv::current(), |named| {
-            eprintln!(
-                "Using {}, which this file named before the package's upgrade. For {}, run the \
-                 command in another directory.",
-                absolute(Path::new("data")).display(),
-                listed(named)
-            );
-        })
+        self.load_in(&ProcessEnv::current())
     }
 
     /// The installed service, if it starts the broker with exactly these arguments.
@@ -96,26 +88,11 @@ impl Arguments {
     /// Loads the settings as a process with the working directory and environment variables in
     /// `there` would.
     pub(crate) fn load_in(&self, there: &ProcessEnv) -> Result<Loaded, Failure> {
-        self.load_and_report(there, |_| {})
-    }
-
-    /// `report` gets the file's directories if data from before an upgrade takes precedence.
-    fn load_and_report(
-        &self,
-        there: &ProcessEnv,
-        report: fn(&[PathBuf]),
-    ) -> Result<Loaded, Failure> {
-        let mut sources = Sources {
+        let sources = Sources {
             file: self.file.as_ref().map(|file| there.dir.join(file)),
             environment: there.environment.clone(),
             overrides: self.overrides.clone(),
         };
-        let loaded = Settings::load(&sources).map_err(Failure::Settings)?;
-        let file = sources.file.as_deref();
-        let former = file.and_then(|file| former_data_override(file, &loaded.settings, &there.dir));
-        let Some(former) = former else { return Ok(loaded) };
-        report(&loaded.settings.log_dirs);
-        sources.overrides.push(former);
         Settings::load(&sources).map_err(Failure::Settings)
     }
 }

@@ -14,7 +14,7 @@ use ottla_log::storage::{LogDir, Owner, RealDisk, base64_uuid, create_dir_durabl
 use ottla_sasl::BootstrapUsers;
 use uuid::Uuid;
 
-use crate::kit::{Action, Kind, Out, ParsedArgs, Spec, Stop, Tool, former_data_override};
+use crate::kit::{Action, Kind, Out, ParsedArgs, Spec, Stop, Tool};
 
 /// The definition of `ottla storage`, also run as `kafka-storage`.
 pub const TOOL: Tool = Tool {
@@ -113,11 +113,6 @@ fn load_settings(options: &ParsedArgs) -> Result<Settings, Stop> {
         .filter_map(|(name, value)| Some((name.into_string().ok()?, value.into_string().ok()?)));
     let file = options.value("config")?.map(PathBuf::from);
     let sources = Sources { file, environment: variables.collect(), overrides: Vec::new() };
-    let settings = Settings::load(&sources).map_err(Stop::error)?.settings;
-    let file = sources.file.as_deref();
-    let former = file.and_then(|file| former_data_override(file, &settings, Path::new(".")));
-    let Some(former) = former else { return Ok(settings) };
-    let sources = Sources { overrides: vec![former], ..sources };
     Ok(Settings::load(&sources).map_err(Stop::error)?.settings)
 }
 

@@ -102,7 +102,6 @@ mod stop;
 pub mod times;
 mod tool;
 mod units;
-mod upgraded_file;
 mod usage;
 pub mod verbs;
 pub(crate) mod zookeeper;
@@ -134,7 +133,6 @@ pub use spec::{Kind, Spec};
 pub(crate) use stale::{warn_if_held_back, warn_if_stale, warn_of_hidden_topics};
 pub use stop::Stop;
 pub use tool::Tool;
-pub use upgraded_file::former_data_override;
 
 #[cfg(test)]
 mod tests;
