@@ -6,9 +6,9 @@ use std::collections::BTreeMap;
 use ottla_metadata::acl::{Acl, Operation, PatternType, Permission, ResourceKind};
 use ottla_wire::base::TopicId;
 
-use super::plan::listed;
+use super::broker::KafkaBroker;
+use super::outcome::{Takeover, listed};
 use super::snapshot::{ACLS, Snapshot};
-use super::{KafkaBroker, Takeover};
 use crate::layout::child;
 
 pub(super) fn read(

@@ -7,9 +7,9 @@ use ottla_log::storage::start::UnknownLogsPolicy;
 use ottla_metadata::{KafkaPartition, KafkaTopic};
 use ottla_wire::base::{BrokerId, TopicPartition};
 
-use super::plan::listed;
+use super::broker::KafkaBroker;
+use super::outcome::{Takeover, listed};
 use super::snapshot::state_path;
-use super::{KafkaBroker, Takeover};
 
 const CHECK_FILES: &str = "correct log.dirs, or zookeeper.connect and its chroot";
 

@@ -6,8 +6,10 @@ use ottla_log::storage::{base64_uuid, parse_base64_uuid};
 use ottla_metadata::KafkaCluster;
 use ottla_wire::base::ProducerId;
 
+use super::broker::KafkaBroker;
+use super::outcome::{Role, Takeover, listed};
 use super::snapshot::{KAFKA_TOPICS, MIGRATION, PRODUCER_IDS, Snapshot, TOKENS};
-use super::{KafkaBroker, Role, Takeover, acls, logs, quotas, settings, topics, users};
+use super::{acls, logs, quotas, settings, topics, users};
 use crate::layout::{
     self, BROKER_CONFIGS, BROKER_IDS, BROKER_RECEIPTS, CLUSTER_ID, CONTROLLER_EPOCH, FOUNDER,
     OWNER, REASSIGNMENT, REASSIGNMENT_RECEIPT, TOPIC_CONFIGS, TOPIC_RECEIPTS, TOPICS, child,
@@ -20,19 +22,6 @@ const PRODUCER_ID_MARGIN: i64 = 1_000_000;
 
 /// The most topics and brokers in one multi, which must stay below 1 MB.
 const ENTITIES_PER_MULTI: usize = 200;
-
-/// The most names in a sentence.
-const MAX_NAMED: usize = 5;
-
-/// Lists the first few of `all`.
-pub(super) fn listed<T: ToString>(all: impl IntoIterator<Item = T>) -> String {
-    let mut all = all.into_iter();
-    let first: Vec<_> = all.by_ref().take(MAX_NAMED).map(|it| it.to_string()).collect();
-    match all.count() {
-        0 => first.join(", "),
-        more => format!("{} and {more} more", first.join(", ")),
-    }
-}
 
 pub(super) fn plan(tree: &Snapshot, broker: &KafkaBroker) -> Takeover {
     let id_at = |path| tree.data(path).and_then(layout::parse_cluster_id);

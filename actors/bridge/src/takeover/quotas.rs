@@ -5,10 +5,10 @@ use kafka_protocol::protocol::StrBytes;
 use ottla_metadata::ClientQuotaRecord;
 use ottla_metadata::quota::read_quota_alteration;
 
-use super::plan::listed;
+use super::broker::KafkaBroker;
+use super::outcome::{Takeover, listed};
 use super::snapshot::Snapshot;
 use super::users::{KEY_PREFIX, config, url_decoded};
-use super::{KafkaBroker, Takeover};
 
 /// The name of the znode that holds the defaults of an entity type.
 const DEFAULT: &str = "<default>";

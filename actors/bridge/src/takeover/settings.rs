@@ -6,9 +6,9 @@ use std::collections::BTreeMap;
 use ottla_config::{Holder, Standing, definition_of, topic};
 use ottla_metadata::{ConfigResource, KafkaTopic, ResourceType, is_internal_topic};
 
-use super::plan::listed;
+use super::broker::KafkaBroker;
+use super::outcome::{Takeover, listed};
 use super::snapshot::Snapshot;
-use super::{KafkaBroker, Takeover};
 use crate::layout::{self, BROKER_CONFIGS, Config, DEFAULT_ENTITY, TOPIC_CONFIGS, child};
 use crate::machine::{is_public, translate_old_settings};
 

@@ -1,14 +1,14 @@
 //! Tests of the plans for Kafka's trees.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use ottla_log::storage::start::UnknownLogsPolicy::{Refuse, SetAside};
-use ottla_metadata::KafkaPartition;
-use ottla_wire::base::{LeaderEpoch, ProducerId};
+use ottla_metadata::{KafkaCluster, KafkaPartition};
+use ottla_wire::base::{BrokerId, LeaderEpoch, ProducerId, TopicId, TopicPartition};
 
 use super::*;
 use crate::test_kit::TopicRules;
-use crate::znode::{Read, Value, Znode};
+use crate::znode::{Op, Read, Value, Znode};
 
 const STATE: &str = "/brokers/topics/t/partitions/0/state";
 

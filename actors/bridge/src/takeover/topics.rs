@@ -6,9 +6,9 @@ use ottla_log::storage::parse_base64_uuid;
 use ottla_metadata::{KafkaPartition, KafkaTopic, validate_topic_name};
 use ottla_wire::base::{BrokerId, LeaderEpoch, TopicPartition};
 
-use super::plan::listed;
+use super::broker::KafkaBroker;
+use super::outcome::{Takeover, listed};
 use super::snapshot::{Snapshot, state_path};
-use super::{KafkaBroker, Takeover};
 use crate::layout::{self, DELETIONS, REASSIGNMENT, TOPICS, child};
 
 /// Added to the last epoch of this broker's log if a partition's state is missing, because the

@@ -4,9 +4,9 @@ use ottla_metadata::{ScramChange, StoredCredential};
 use ottla_sasl::{ScramCredential, ScramMechanism};
 use percent_encoding::percent_decode_str;
 
-use super::plan::listed;
+use super::broker::KafkaBroker;
+use super::outcome::{Takeover, listed};
 use super::snapshot::{Snapshot, USERS};
-use super::{KafkaBroker, Takeover};
 use crate::layout::{self, Config, child};
 
 /// The start of the keys that hold credentials. A user's other keys are quotas.

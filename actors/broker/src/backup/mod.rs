@@ -5,6 +5,7 @@
 //! | `coordinator` | `BackupCoordinator`: on one broker, decides when a round runs |
 //! | `round` | one round: the cut across all brokers, and the commit |
 //! | `protocol` | the requests between brokers |
+//! | `peers` | sends and answers those |
 //! | `uploader` | `UploaderActor`: this broker's part of a round |
 //! | `upload` | plans and reads what the led logs add to the bucket |
 //! | `packer` | turns those reads into packs, and stores them |
@@ -20,6 +21,7 @@ mod coordinator;
 mod last_point;
 mod owner;
 mod packer;
+mod peers;
 mod problems;
 mod protocol;
 mod round;
