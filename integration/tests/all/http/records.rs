@@ -115,7 +115,7 @@ fn an_export_is_imported_byte_for_byte() {
     let whole = r#"{"Timestamp":"1.8E+12","Value":"a","Note":"b"}"#;
     assert_eq!(texts(search(&http, "t", "contains=Note")), [whole]);
     let unknown = "/api/topics/t/import?format=csv&ignore_columns=true";
-    assert_refused(http.send("POST", unknown, b"id,value\n1,a"), 422, "ignore_columns");
+    assert_refused(http.send("POST", unknown, b"id,value\n1,a"), 400, "ignore_columns");
     let typed = "/api/topics/t/import?format=csv&key_field=n&use_schema=true";
     http.send("POST", typed, b"n\n12\n").ok();
     assert_eq!(texts(search(&http, "t", "key=12")), [r#"{"n":12}"#]);
