@@ -15,17 +15,27 @@ struct Fake {
     aborted: Vec<(i64, i64)>,
 }
 
-/// A log with the given values in each epoch. `_` is a record that compaction has removed.
-fn log(runs: &[(i32, &str)]) -> Fake {
+/// The value of a record that compaction has removed.
+const COMPACTED: &str = "";
+/// A leader epoch after a promotion, which skips many.
+const PROMOTED: i32 = 2000;
+
+/// The values that were written in one leader epoch.
+struct Run {
+    epoch: i32,
+    values: &'static [&'static str],
+}
+
+fn log(runs: &[Run]) -> Fake {
     let mut log = Fake::default();
-    for (epoch, values) in runs {
+    for Run { epoch, values } in runs {
         log.bounds.epoch = LeaderEpoch(*epoch);
         log.epochs.assign(log.bounds.epoch, log.bounds.end);
-        for value in values.bytes() {
+        for value in *values {
             let mut batch = BatchBuilder::new();
-            batch.push(1, None, Some(&[value]), &[]);
+            batch.push(1, None, Some(value.as_bytes()), &[]);
             let bytes = batch.build(log.bounds.end, log.bounds.epoch, Compression::None);
-            log.batches.extend(BatchHeader::parse_any(&bytes).ok().filter(|_| value != b'_'));
+            log.batches.extend(BatchHeader::parse_any(&bytes).ok().filter(|_| *value != COMPACTED));
             log.bounds.end = log.bounds.end.plus(1);
         }
     }
@@ -62,55 +72,107 @@ fn history(local: &Fake, source: &Fake, tombstones_from_ms: Option<i64>) -> Hist
     compare(local, source, false, tombstones_from_ms).now_or_never().unwrap().unwrap()
 }
 
-/// The common end, and whether the log can be continued from there.
-fn fork(local: &[(i32, &str)], source: &[(i32, &str)]) -> (i64, bool) {
+#[derive(Debug, PartialEq)]
+enum Outcome {
+    /// The log can be continued from this common end.
+    ContinuesAt(i64),
+    /// The log must be replaced, although it is the same up to this offset.
+    ReplacedDespite(i64),
+}
+
+fn fork(local: &[Run], source: &[Run]) -> Outcome {
     let found = history(&log(local), &log(source), None);
-    (found.fork.common_end.0, found.replace_because.is_none())
+    match found.replace_because {
+        None => Outcome::ContinuesAt(found.fork.common_end.0),
+        Some(_) => Outcome::ReplacedDespite(found.fork.common_end.0),
+    }
 }
 
 #[test]
 fn the_epochs_show_the_fork_after_a_move_a_failover_and_a_rehearsal() {
-    assert_eq!(fork(&[(0, "abc"), (1, "")], &[(0, "abc"), (2000, "xy")]), (3, true));
-    assert_eq!(fork(&[(0, "abc"), (1, "de")], &[(0, "ab"), (2000, "xyzw")]), (2, true));
-    assert_eq!(fork(&[(0, "ab"), (2000, "x")], &[(0, "abc"), (1, "de")]), (2, true));
-    assert_eq!(fork(&[(0, "abc")], &[(0, "a__"), (2000, "_y")]), (3, true));
-    assert_eq!(fork(&[(0, "abc")], &[(2000, "xy")]), (0, true));
+    let local = [Run { epoch: 0, values: &["a", "b", "c"] }, Run { epoch: 1, values: &[] }];
+    let source =
+        [Run { epoch: 0, values: &["a", "b", "c"] }, Run { epoch: PROMOTED, values: &["x", "y"] }];
+    assert_eq!(fork(&local, &source), Outcome::ContinuesAt(3));
+
+    let local = [Run { epoch: 0, values: &["a", "b", "c"] }, Run { epoch: 1, values: &["d", "e"] }];
+    let source = [
+        Run { epoch: 0, values: &["a", "b"] },
+        Run { epoch: PROMOTED, values: &["x", "y", "z", "w"] },
+    ];
+    assert_eq!(fork(&local, &source), Outcome::ContinuesAt(2));
+
+    let local = [Run { epoch: 0, values: &["a", "b"] }, Run { epoch: PROMOTED, values: &["x"] }];
+    let source =
+        [Run { epoch: 0, values: &["a", "b", "c"] }, Run { epoch: 1, values: &["d", "e"] }];
+    assert_eq!(fork(&local, &source), Outcome::ContinuesAt(2));
+
+    let local = [Run { epoch: 0, values: &["a", "b", "c"] }];
+    let source = [
+        Run { epoch: 0, values: &["a", COMPACTED, COMPACTED] },
+        Run { epoch: PROMOTED, values: &[COMPACTED, "y"] },
+    ];
+    assert_eq!(fork(&local, &source), Outcome::ContinuesAt(3));
+
+    let local = [Run { epoch: 0, values: &["a", "b", "c"] }];
+    let source = [Run { epoch: PROMOTED, values: &["x", "y"] }];
+    assert_eq!(fork(&local, &source), Outcome::ContinuesAt(0));
 }
 
 #[test]
 fn the_batches_show_a_fork_within_one_epoch() {
-    assert_eq!(fork(&[(0, "abcdefg")], &[(0, "abcxyzuvw")]), (3, false));
-    assert_eq!(fork(&[(0, "abcde")], &[(0, "abc")]), (3, false));
+    let local = [Run { epoch: 0, values: &["a", "b", "c", "d", "e", "f", "g"] }];
+    let source = [Run { epoch: 0, values: &["a", "b", "c", "x", "y", "z", "u", "v", "w"] }];
+    assert_eq!(fork(&local, &source), Outcome::ReplacedDespite(3));
+
+    let local = [Run { epoch: 0, values: &["a", "b", "c", "d", "e"] }];
+    let source = [Run { epoch: 0, values: &["a", "b", "c"] }];
+    assert_eq!(fork(&local, &source), Outcome::ReplacedDespite(3));
 }
 
 #[test]
 fn another_history_is_noticed_at_either_end() {
-    let evidence = |source| history(&log(&[(0, "abc")]), &log(&[(0, source)]), None).evidence;
-    assert_eq!(evidence("abcd"), Evidence::Same);
-    assert_eq!(evidence("abx"), Evidence::Different);
-    assert_eq!(evidence("xbc"), Evidence::Different);
-    assert_eq!(evidence(""), Evidence::Unknown);
+    let local = log(&[Run { epoch: 0, values: &["a", "b", "c"] }]);
+    let evidence = |values| history(&local, &log(&[Run { epoch: 0, values }]), None).evidence;
+    assert_eq!(evidence(&["a", "b", "c", "d"]), Evidence::Same);
+    assert_eq!(evidence(&["a", "b", "x"]), Evidence::Different);
+    assert_eq!(evidence(&["x", "b", "c"]), Evidence::Different);
+    assert_eq!(evidence(&[]), Evidence::Unknown);
 }
 
 #[test]
 fn records_that_cannot_be_compared_exist_only_here() {
-    let mut source = log(&[(0, "ab"), (2000, "xyz")]);
+    let mut source = log(&[
+        Run { epoch: 0, values: &["a", "b"] },
+        Run { epoch: PROMOTED, values: &["x", "y", "z"] },
+    ]);
     source.bounds.start = Offset(4);
-    let fork = history(&log(&[(0, "abc")]), &source, None).fork;
+    let fork = history(&log(&[Run { epoch: 0, values: &["a", "b", "c"] }]), &source, None).fork;
     assert_eq!((fork.common_end, fork.restart_at), (Offset(0), Some(Offset(4))));
 }
 
 #[test]
 fn the_settled_end_is_below_overlapping_aborted_transactions() {
-    let source = Fake { aborted: vec![(1, 3), (2, 5)], ..log(&[(0, "abcde"), (2000, "x")]) };
-    let fork = history(&log(&[(0, "abcdef")]), &source, None).fork;
+    let source = Fake {
+        aborted: vec![(1, 3), (2, 5)],
+        ..log(&[
+            Run { epoch: 0, values: &["a", "b", "c", "d", "e"] },
+            Run { epoch: PROMOTED, values: &["x"] },
+        ])
+    };
+    let fork =
+        history(&log(&[Run { epoch: 0, values: &["a", "b", "c", "d", "e", "f"] }]), &source, None)
+            .fork;
     assert_eq!((fork.common_end, fork.settled_end, fork.aborted.len()), (Offset(5), Offset(1), 1));
 }
 
 #[test]
 fn a_log_that_may_have_missed_a_tombstone_is_replaced() {
-    let local = log(&[(0, "ab")]);
-    let source = log(&[(0, "_b"), (2000, "x_y")]);
+    let local = log(&[Run { epoch: 0, values: &["a", "b"] }]);
+    let source = log(&[
+        Run { epoch: 0, values: &[COMPACTED, "b"] },
+        Run { epoch: PROMOTED, values: &["x", COMPACTED, "y"] },
+    ]);
     assert!(history(&local, &source, Some(0)).replace_because.is_none());
     assert!(history(&local, &source, Some(2)).replace_because.is_some());
 }

@@ -81,7 +81,8 @@ fn recover(disk: &CrashDisk) -> Result<Replica, StorageError> {
 
 #[test]
 fn a_merge_without_space_for_a_copy_survives_a_power_loss_at_any_call() {
-    let expected = intact().content().replace('0', "-");
+    let lose_first_epoch = |it| if it == Data(0) { Lost } else { it };
+    let expected = Vec::from_iter(intact().content().into_iter().map(lose_first_epoch));
     for call in 0.. {
         let disk = without_first_batch();
         disk.fault_at(call, Fault::PowerLoss);

@@ -13,6 +13,7 @@ use ottla_wire::base::{ProducerEpoch, ProducerId, TopicPartition};
 use ottla_wire::record::verify_crc;
 use proptest::prelude::*;
 
+use self::Content::{Abort, Commit, Data, Lost};
 use super::super::tests::{batch, open_with, try_open};
 use super::*;
 use crate::partition::SequenceError;
@@ -23,6 +24,17 @@ use crate::storage::{
 
 const DIR: &str = "/logs/t-0";
 const NOW: Tick = Tick { monotonic_ms: 1000, wall_ms: 1000 };
+
+/// What an offset of a log holds.
+#[derive(Clone, Copy, Debug, PartialEq)]
+enum Content {
+    /// A record of this leader epoch.
+    Data(i32),
+    Commit,
+    Abort,
+    /// An empty batch in place of a record.
+    Lost,
+}
 
 fn after_power_loss() -> LogState {
     LogState { lost_power: true, has_abort_journal: true, ..LogState::default() }
@@ -142,24 +154,25 @@ impl Replica {
         }
     }
 
-    /// One character per offset: its leader epoch, `c` or `a` for a marker, or `-` if it is lost.
-    fn content(&mut self) -> String {
-        let (mut text, end) = (String::new(), self.log.log().log_end_offset());
+    /// What each offset from the log start on holds.
+    fn content(&mut self) -> Vec<Content> {
+        let (mut content, end) = (Vec::new(), self.log.log().log_end_offset());
         let mut next = self.log.log().log_start_offset();
         while next < end {
             let bytes = self.log.read(next, 1, end).unwrap().read_to_vec().unwrap();
             let stored = BatchIter::new(&bytes).next().unwrap().unwrap();
             verify_crc(stored.bytes).unwrap();
             assert!(stored.header.base_offset <= next, "a gap at {next}");
-            let symbol = match Marker::parse(&stored) {
-                Some(marker) => if marker.commit { "c" } else { "a" }.to_owned(),
-                None if stored.header.records_count == 0 => "-".to_owned(),
-                None => stored.header.partition_leader_epoch.to_string(),
+            let found = match Marker::parse(&stored) {
+                Some(Marker { commit: true, .. }) => Commit,
+                Some(_) => Abort,
+                None if stored.header.records_count == 0 => Lost,
+                None => Data(stored.header.partition_leader_epoch.0),
             };
-            text += &symbol.repeat((stored.header.next_offset().0 - next.0) as usize);
+            content.extend((next.0..stored.header.next_offset().0).map(|_| found));
             next = stored.header.next_offset();
         }
-        text
+        content
     }
 
     fn aborted(&mut self) -> Vec<(i64, i64)> {
@@ -181,9 +194,12 @@ fn plain_log(lost: &[i64]) -> Replica {
 #[test]
 fn the_batches_behind_lost_pages_return_at_their_offsets() {
     let mut replica = plain_log(&[1, 3, 4, 6]);
-    assert_eq!((replica.content(), replica.quarantined().len()), ("0".to_owned(), 1));
+    assert_eq!((replica.content(), replica.quarantined().len()), (vec![Data(0)], 1));
     let mut replica = replica.merged();
-    assert_eq!((replica.content(), replica.quarantined()), ("0-0--1-1".to_owned(), vec![]));
+    assert_eq!(
+        (replica.content(), replica.quarantined()),
+        (vec![Data(0), Lost, Data(0), Lost, Lost, Data(1), Lost, Data(1)], vec![])
+    );
 }
 
 #[test]
@@ -192,14 +208,20 @@ fn other_replicas_fill_the_gaps_also_where_the_epoch_changes() {
     let lineage = Lineage::of(&[&source, &replica].map(|it| it.log.extent(Offset::ZERO)));
     replica.copy_from(&source, &lineage);
     replica.try_merge(&lineage).unwrap();
-    assert_eq!(replica.content(), "0000-111");
+    assert_eq!(
+        replica.content(),
+        [Data(0), Data(0), Data(0), Data(0), Lost, Data(1), Data(1), Data(1)]
+    );
 }
 
 #[test]
 fn an_unclean_merge_begins_a_new_epoch_at_the_first_gap() {
     let mut replica = plain_log(&[2]);
     replica.run(&PendingMerge { is_unclean: true, ..merge_of(replica.lineage()) }).unwrap();
-    assert_eq!(replica.content(), "00-55555");
+    assert_eq!(
+        replica.content(),
+        [Data(0), Data(0), Lost, Data(5), Data(5), Data(5), Data(5), Data(5)]
+    );
     assert_eq!(replica.log.truncation_offset(LeaderEpoch(1), Offset(8)).unwrap(), Offset(2));
 }
 
@@ -209,7 +231,7 @@ fn a_merge_ends_at_a_gap_that_cannot_have_been_committed() {
     let lineage = replica.lineage();
     replica.copy_from(&source, &lineage);
     replica.run(&PendingMerge { may_lack_committed: false, ..merge_of(lineage) }).unwrap();
-    assert_eq!(replica.content(), "0000");
+    assert_eq!(replica.content(), [Data(0), Data(0), Data(0), Data(0)]);
 }
 
 #[test]
@@ -217,7 +239,11 @@ fn a_merge_relies_on_fsyncs_only_if_they_were_configured_before_the_power_loss()
     let configure = |replica: &mut Replica, flush_messages| {
         replica.log.log.set_config(Arc::new(LogConfig { flush_messages, ..LogConfig::default() }));
     };
-    for (settings, merged) in [([1, 1, 1], "0"), ([9, 9, 9], "0-0"), ([1, 9, 9], "0-0")] {
+    for (settings, merged) in [
+        ([1, 1, 1], vec![Data(0)]),
+        ([9, 9, 9], vec![Data(0), Lost, Data(0)]),
+        ([1, 9, 9], vec![Data(0), Lost, Data(0)]),
+    ] {
         let mut replica = Replica::with(&[]);
         for flush_messages in settings {
             configure(&mut replica, flush_messages);
@@ -234,7 +260,7 @@ fn a_merge_relies_on_fsyncs_only_if_they_were_configured_before_the_power_loss()
 fn offsets_that_the_log_had_reached_are_not_reused() {
     let state = LogState { end: Offset(5), ..after_power_loss() };
     let replica = Replica::with(&[&vec![plain(); 5]]).lose(&[1, 3, 4], state);
-    assert_eq!(replica.merged().content(), "0-0--");
+    assert_eq!(replica.merged().content(), [Data(0), Lost, Data(0), Lost, Lost]);
 }
 
 #[test]
@@ -245,7 +271,7 @@ fn a_lost_tail_is_filled_up_to_the_log_end_offset() {
     replica.log.fill_lost_tail(&replica.dir, NOW, LeaderEpoch(1)).unwrap();
     assert_eq!(
         (replica.content(), replica.log.last_epoch()),
-        ("000--".to_owned(), Some(LeaderEpoch(0)))
+        (vec![Data(0), Data(0), Data(0), Lost, Lost], Some(LeaderEpoch(0)))
     );
 }
 
@@ -254,7 +280,10 @@ fn deleted_records_stay_deleted_if_the_lost_page_precedes_the_log_start() {
     let state = LogState { log_start: Offset(4), ..after_power_loss() };
     let batches = [plain(), plain(), plain(), batch(-1, -1, -1, 3), plain()];
     let mut replica = Replica::with(&[&batches]).lose(&[1], state).merged();
-    assert_eq!((replica.log.log().log_start_offset().0, replica.content()), (4, "000".to_owned()));
+    assert_eq!(
+        (replica.log.log().log_start_offset().0, replica.content()),
+        (4, vec![Data(0), Data(0), Data(0)])
+    );
 }
 
 #[test]
@@ -266,7 +295,10 @@ fn a_lost_abort_marker_is_restored_from_the_journal() {
     follower.log.append_as_follower(NOW, &segment.unwrap().unwrap()).unwrap();
     for replica in [leader, follower] {
         let mut replica = replica.lose(&[1], after_power_loss()).merged();
-        assert_eq!((replica.content(), replica.aborted()), ("0a0c".to_owned(), vec![(0, 1)]));
+        assert_eq!(
+            (replica.content(), replica.aborted()),
+            (vec![Data(0), Abort, Data(0), Commit], vec![(0, 1)])
+        );
     }
 }
 
@@ -301,7 +333,7 @@ fn a_truncated_or_unwritten_abort_marker_does_not_return() {
     });
     let failed = failed.filter(|it| !it.log.log().health().is_offline());
     for replica in [truncated, crashed].into_iter().chain(failed) {
-        assert_eq!(replica.lose(&[], after_power_loss()).merged().content(), "0");
+        assert_eq!(replica.lose(&[], after_power_loss()).merged().content(), [Data(0)]);
     }
 }
 
@@ -317,7 +349,10 @@ fn a_lost_commit_marker_is_written_again_if_a_later_epoch_shows_it() {
         marker(2, false),
     ];
     let mut replica = Replica::with(&[&batches]).lose(&[1, 2, 4], after_power_loss()).merged();
-    assert_eq!((replica.content(), replica.aborted()), ("0c-0-0a".to_owned(), vec![(3, 6)]));
+    assert_eq!(
+        (replica.content(), replica.aborted()),
+        (vec![Data(0), Commit, Lost, Data(0), Lost, Data(0), Abort], vec![(3, 6)])
+    );
 }
 
 #[test]
@@ -328,7 +363,7 @@ fn an_uncommitted_batch_that_a_later_leader_wrote_again_is_dropped() {
     let lineage = Lineage::of(&[&recent, &stale].map(|it| it.log.extent(Offset::ZERO)));
     stale.copy_from(&recent, &lineage);
     stale.try_merge(&lineage).unwrap();
-    assert_eq!(stale.content(), "0-1");
+    assert_eq!(stale.content(), [Data(0), Lost, Data(1)]);
 }
 
 #[test]
@@ -359,7 +394,10 @@ fn a_follower_keeps_its_pending_batches_until_it_has_fetched_them_again() {
         assert_eq!(follower.quarantined(), kept);
     }
     let mut restarted = Replica::on(follower.disk.restart(Survival::Synced), after_power_loss());
-    assert_eq!(restarted.content(), "00001111");
+    assert_eq!(
+        restarted.content(),
+        [Data(0), Data(0), Data(0), Data(0), Data(1), Data(1), Data(1), Data(1)]
+    );
 }
 
 #[test]
@@ -371,7 +409,7 @@ fn pending_batches_that_a_leader_has_overruled_are_given_up() {
     follower.log.append_as_follower(NOW, &records).unwrap();
     follower.log.settle_pending(false).unwrap();
     assert_eq!(follower.quarantined(), ["aside"]);
-    assert_eq!(follower.merged().content(), "0000");
+    assert_eq!(follower.merged().content(), [Data(0), Data(0), Data(0), Data(0)]);
 }
 
 proptest! {
