@@ -111,7 +111,7 @@ impl CommandLine {
         targets: impl FnOnce(&Action) -> Result<Vec<Target>, Stop>,
     ) -> Result<Option<String>, Stop> {
         let Some(action) = self.action_to_confirm(actions)? else { return Ok(None) };
-        // Scripts for 0.2.0, which rejects `--yes` for these commands, must keep working.
+        // An interruption loses nothing, so only a person is asked.
         if action.effect == Effect::Interrupts && !is_interactive() {
             return Ok(None);
         }

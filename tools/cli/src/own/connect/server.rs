@@ -104,8 +104,7 @@ impl Options {
         })?;
         let reported =
             find_report(cluster.client()?, |it| it.url.is_some()).await.and_then(|it| it.url);
-        // Brokers of 0.2.0 report nothing, and no broker reports a loopback listener to a client
-        // that uses its public address.
+        // No broker reports a loopback listener to a client that uses its public address.
         let is_local = ["localhost:", "127.0.0.1:"].iter().any(|it| bootstrap.starts_with(it));
         let has_own_login = self.user.is_some() || env::var_os("CONNECT_TOKEN").is_some();
         let default = with_scheme(
@@ -117,16 +116,7 @@ impl Options {
         for url in reported.iter().chain(&default) {
             let rest = Rest(self.server(url, settings, Some(url) == reported.as_ref()).await?);
             let error = match rest.get("/").await {
-                Ok(root) if root["kafka_cluster_id"] == id => {
-                    // In 0.2.0 the file gave only the login, so a script may not expect this.
-                    if *source == Source::File
-                        && origin(url)
-                            .is_some_and(|(_, host, port)| (host, port) != ("localhost", "8081"))
-                    {
-                        eprintln!("Using {url}, of the cluster in --command-config.");
-                    }
-                    return Ok(rest);
-                }
+                Ok(root) if root["kafka_cluster_id"] == id => return Ok(rest),
                 Ok(_) => format!("{url} serves another cluster than {bootstrap}: pass --url"),
                 Err(error) => error,
             };
