@@ -8,6 +8,7 @@ use encoding_rs::{Encoding, UTF_8, WINDOWS_1252};
 use java_properties::{LineContent, PropertiesIter};
 
 use crate::error::SettingError;
+use crate::text::utf8_reader;
 
 /// Key-value pairs in file order.
 type Pairs = Vec<(String, String)>;
@@ -111,35 +112,29 @@ pub fn read_properties_as_utf8(path: &Path) -> Result<Pairs, SettingError> {
     properties(path, &read_text(path).map_err(unreadable(path))?)
 }
 
-/// [`read_properties`] for a broker. Directory names are decoded as Kafka decodes them (Latin-1),
-/// whatever the file's encoding, so that existing data is found. If a directory exists only under
-/// the UTF-8 or Windows-1252 decoding of its name, that name is used instead.
-pub(crate) fn read_settings(path: &Path) -> Result<Pairs, SettingError> {
-    let saved = FileContents::read(path).map_err(unreadable(path))?;
-    let mut pairs = properties(path, &saved.text())?;
-    if saved.bytes.is_ascii() {
-        return Ok(pairs);
+/// A broker's property file.
+#[derive(Default)]
+pub(crate) struct SettingsFile {
+    /// What [`read_properties`] returns.
+    pub(crate) pairs: Pairs,
+    /// The file in the other encodings in which Kafka or an earlier release may have read it. They
+    /// are never applied: they show where data lies that `pairs` would leave behind.
+    pub(crate) other_readings: Vec<Pairs>,
+}
+
+impl SettingsFile {
+    pub(crate) fn read(path: &Path) -> Result<Self, SettingError> {
+        let saved = FileContents::read(path).map_err(unreadable(path))?;
+        let text = saved.text();
+        let readings = [
+            decode_latin1(&saved.bytes),
+            String::from_utf8_lossy(&saved.bytes),
+            WINDOWS_1252.decode_without_bom_handling(&saved.bytes).0,
+        ];
+        let others = readings.iter().filter(|other| **other != text);
+        let other_readings = others.filter_map(|other| properties(path, other).ok()).collect();
+        Ok(Self { pairs: properties(path, &text)?, other_readings })
     }
-    let readings = [
-        decode_latin1(&saved.bytes),
-        String::from_utf8_lossy(&saved.bytes),
-        // The first Ottla release decoded directory names as Windows-1252, so its directories may
-        // have such names.
-        WINDOWS_1252.decode_without_bom_handling(&saved.bytes).0,
-    ];
-    let readings = readings.iter().map(|text| properties(path, text));
-    let readings = readings.collect::<Result<Vec<_>, _>>()?;
-    for (at, (key, text)) in pairs.iter_mut().enumerate() {
-        if DIRECTORIES.contains(&key.as_str()) {
-            let mut names = readings.iter().filter_map(|pairs| pairs.get(at)).map(|(_, it)| it);
-            if let Some(name) =
-                names.clone().find(|name| any_non_ascii_dir_exists(name)).or(names.next())
-            {
-                text.clone_from(name);
-            }
-        }
-    }
-    Ok(pairs)
 }
 
 /// The number of the last line that sets `key` in a property file.
@@ -152,11 +147,6 @@ pub fn line_of(path: &Path, key: &str) -> Option<usize> {
     let own =
         lines.filter(|line| matches!(line.content(), LineContent::KVPair(it, _) if it == key));
     own.last().map(|line| line.line_number())
-}
-
-/// Whether the list names an existing directory whose name has non-ASCII characters.
-fn any_non_ascii_dir_exists(list: &str) -> bool {
-    list.split(',').any(|dir| !dir.is_ascii() && Path::new(dir.trim()).exists())
 }
 
 fn unreadable(path: &Path) -> impl Fn(io::Error) -> SettingError {
@@ -175,20 +165,14 @@ impl FileContents {
         if path.is_dir() {
             return Err(io::ErrorKind::IsADirectory.into());
         }
-        let bytes = std::fs::read(path)?;
-        let Some((encoding, mark)) = Encoding::for_bom(&bytes) else {
-            return Ok(Self { bytes, has_bom: false });
-        };
-        let text = bytes.get(mark..).unwrap_or_default();
-        let text = encoding.decode_without_bom_handling_and_without_replacement(text);
-        let broken = || {
-            let why = format!(
-                "the file has a {} byte-order mark but is not valid in that encoding",
-                encoding.name()
-            );
-            io::Error::new(io::ErrorKind::InvalidData, why)
-        };
-        Ok(Self { bytes: text.ok_or_else(broken)?.into_owned().into_bytes(), has_bom: true })
+        let saved = std::fs::read(path)?;
+        let (mut bytes, has_bom) = (Vec::new(), Encoding::for_bom(&saved).is_some());
+        utf8_reader(saved.as_slice(), UTF_8)?.read_to_end(&mut bytes)?;
+        if has_bom && str::from_utf8(&bytes).is_err() {
+            let reason = "the file has a UTF-8 byte-order mark but is not valid in that encoding";
+            return Err(io::Error::new(io::ErrorKind::InvalidData, reason));
+        }
+        Ok(Self { bytes, has_bom })
     }
 
     /// Decodes the contents as a property file: Latin-1, unless there was a byte-order mark.
@@ -230,7 +214,7 @@ mod tests {
     }
 
     fn directory(bytes: &[u8]) -> String {
-        let pairs = read_settings(saved(bytes).path()).expect("readable");
+        let pairs = read_properties(saved(bytes).path()).expect("readable");
         let found = pairs.into_iter().find(|(key, _)| key == "log.dirs");
         found.expect("it is there").1
     }
@@ -254,18 +238,5 @@ mod tests {
         for end in ["\\", "\\\n", "\\\r\n  ", ""] {
             assert_eq!(directory(format!("a=1\nlog.dirs=data/a{end}").as_bytes()), "data/a");
         }
-    }
-
-    #[test]
-    fn a_directory_is_the_same_however_the_file_was_saved() {
-        let root = tempfile::tempdir().expect("a directory");
-        let text = format!("# Theke\nlog.dirs={}/Bücher\n", root.path().display());
-        let ways = [utf16(&text), format!("\u{feff}{text}").into(), text.clone().into()];
-        let names = || ways.clone().map(|bytes| directory(&bytes));
-        let ends = |end: &str| names().iter().all(|name| name.ends_with(end));
-        assert!(ends("/B\u{c3}\u{bc}cher"), "{:?}", names());
-        // A directory that exists under the UTF-8 name takes precedence.
-        std::fs::create_dir(root.path().join("Bücher")).expect("made");
-        assert!(ends("/Bücher"), "{:?}", names());
     }
 }

@@ -23,6 +23,7 @@ mod settings;
 pub mod spelling;
 mod stored;
 mod table;
+mod text;
 mod tiering;
 mod topic;
 mod topic_defaults;
@@ -43,18 +44,18 @@ pub use files::{
 #[doc(hidden)]
 pub use group::{
     DEAD_LETTER_ENABLE, DEAD_LETTER_TOPIC, DEFAULT_RETENTION_MS, MAX_EXPIRED_BYTES, ShareConfig,
-    accepts_dead_letters, dead_letter_topic, delays_delivery, group_number, honours_delays,
-    is_queue, is_queue_extension, keep_retention_waiting, max_expired_bytes, redrive_group,
-    validate_group,
+    accepts_dead_letters, copies_to_dead_letters, dead_letter_topic, delays_delivery, group_number,
+    honours_delays, is_queue, is_queue_extension, keep_retention_waiting, max_expired_bytes,
+    max_letter_bytes, redrive_group, validate_group,
 };
 pub use listener::{Listener, ProtocolMap, SecurityProtocol};
-#[doc(hidden)]
-pub use load::is_ottla_image;
 pub use load::providers::resolve_client_property;
 pub use load::{
     Beside, LoadError, Loaded, Notice, Sources, SystemProperty, closest, jaas_file,
     meant_broker_key, system_properties,
 };
+#[doc(hidden)]
+pub use load::{dotted, edits_within, is_ottla_image};
 pub use log_level::{log_filter, log_level};
 #[doc(hidden)]
 pub use offset_reset::{ShareOffsetReset, iso_duration_ms};
@@ -68,6 +69,7 @@ pub use settings::{
 #[doc(hidden)]
 pub use stored::{Holder, Remark, UNCLEAN_ELECTION, check_change, stored_items};
 pub use table::{broker, definitions, lookup, resource_definitions, topic, topic_definitions};
+pub use text::utf8_reader;
 #[doc(hidden)]
 pub use tiering::{TieringConfig, validate_tiered_topic, validate_tiering};
 pub use topic::{

@@ -8,6 +8,7 @@ mod environment;
 mod implied;
 mod jvm;
 mod legacy;
+mod misread_dirs;
 mod misspelling;
 mod notice;
 pub(crate) mod providers;
@@ -19,12 +20,12 @@ use std::path::{Path, PathBuf};
 pub use container::is_ottla_image;
 pub use jvm::{SystemProperty, jaas_file, system_properties};
 pub(crate) use misspelling::advice;
-pub use misspelling::meant_broker_key;
+pub use misspelling::{dotted, edits_within, meant_broker_key};
 pub use notice::{Notice, closest};
 
 use self::implied::Implied;
 use crate::error::SettingError;
-use crate::files::{line_of, read_settings};
+use crate::files::{SettingsFile, line_of};
 use crate::layers::Source;
 use crate::settings::{Settings, definition_of, derive_listeners, invalid_values, open_by_default};
 use crate::values::{Layer, Values};
@@ -129,7 +130,8 @@ impl Settings {
         let variables = &sources.environment;
         let path = sources.file.clone().or_else(|| container::mounted_file(variables, root));
         let (path, mut notices) = (path.as_deref(), Vec::new());
-        let mut pairs = path.map(known_pairs).transpose()?.unwrap_or_default();
+        let SettingsFile { mut pairs, other_readings } =
+            path.map(known_pairs).transpose()?.unwrap_or_default();
         notice::remove_stray_lines(&mut pairs, &mut notices);
         let file = Source::new(Layer::File, path, pairs);
         let environment = environment::read(variables, &file, &sources.overrides);
@@ -137,10 +139,18 @@ impl Settings {
         let overrides = sources.overrides.iter().map(|given| split_override(given));
         let overrides =
             Source::new(Layer::Override, None, overrides.collect::<Result<Vec<_>, _>>()?);
-        let layers = [file.clone(), Source::of_variables(environment.settings)];
-        let mut values =
-            Values::of(layers.map(Source::with_plain_numbers), overrides.with_plain_numbers());
-        let errors = providers::resolve(&mut values, variables, &mut notices);
+        let from_variables = Source::of_variables(environment.settings);
+        let with_file = |file: Source| {
+            let layers = [file, from_variables.clone()].map(Source::with_plain_numbers);
+            Values::of(layers, overrides.clone().with_plain_numbers())
+        };
+        let mut values = with_file(file.clone());
+        let mut errors = providers::resolve(&mut values, variables, &mut notices);
+        for pairs in other_readings {
+            let mut other = with_file(Source::new(Layer::File, path, pairs));
+            providers::resolve(&mut other, variables, &mut Vec::new());
+            errors.extend(misread_dirs::check(&values, &other));
+        }
         let mut implied =
             Implied { variables, explicit: &values, root, settings: Vec::new(), errors };
         container::check_log_dirs(&mut implied, &file);
@@ -193,8 +203,9 @@ fn other_errors(first: &SettingError, values: &Values) -> Vec<SettingError> {
 
 /// Reads a property file, and rejects one without any recognizable key. Such a file has the wrong
 /// format or encoding, and a broker that started on defaults would put its data elsewhere.
-fn known_pairs(path: &Path) -> Result<Vec<(String, String)>, SettingError> {
-    let pairs = read_settings(path)?;
+fn known_pairs(path: &Path) -> Result<SettingsFile, SettingError> {
+    let file = SettingsFile::read(path)?;
+    let pairs = &file.pairs;
     let is_known = |key: &str| {
         let is_plain = key.chars().all(|it| it.is_ascii_alphanumeric() || "._-".contains(it));
         // Also accept a misspelled key, or any plain dotted name: the file's format is then right,
@@ -204,7 +215,7 @@ fn known_pairs(path: &Path) -> Result<Vec<(String, String)>, SettingError> {
             || is_plain && key.contains('.')
     };
     if pairs.is_empty() || pairs.iter().any(|(key, _)| is_known(key)) {
-        return Ok(pairs);
+        return Ok(file);
     }
     let first = pairs.first().map(|(key, _)| key.escape_debug().take(40).collect::<String>());
     let reason = format!(

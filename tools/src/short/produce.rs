@@ -117,5 +117,5 @@ fn implicit_options(given: &ParsedArgs) -> Added {
 
 fn run(given: &ParsedArgs, out: &mut Out) -> Result<(), Stop> {
     exception::hide_class_names();
-    console_producer::run(given, Input::Text(Vec::new()), out)
+    console_producer::run(given, Input::Text, out)
 }

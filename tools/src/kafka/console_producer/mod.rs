@@ -5,7 +5,6 @@
 //! or an invalid line.
 
 mod destination;
-mod encoding;
 mod lines;
 mod load;
 mod options;
@@ -19,7 +18,6 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
-pub(crate) use encoding::Input;
 use kafka_protocol::error::ResponseError;
 use load::Load;
 use ottla_client::{Header, NewRecord, ProduceError, Producer, RecordMetadata};
@@ -46,6 +44,15 @@ pub const TOOL: Tool = Tool {
 /// The exit code after Ctrl-C, as a shell reports SIGINT.
 const INTERRUPTED: u8 = 130;
 
+/// How the input bytes are interpreted.
+#[derive(Clone, Copy, PartialEq)]
+pub(crate) enum Input {
+    /// Raw bytes, unchanged.
+    Bytes,
+    /// The same, unless a byte-order mark names an encoding.
+    Text,
+}
+
 fn spec() -> Spec {
     options::spec()
 }
@@ -57,17 +64,14 @@ pub(crate) fn run(given: &ParsedArgs, input: Input, out: &mut Out) -> Result<(),
     let sync = given.has("sync");
     // `Input::Text` identifies `ottla produce`, the only caller that passes it. That command prints
     // a summary of the records sent; `console-producer` does not.
-    let is_native = matches!(input, Input::Text(_));
+    let is_native = input == Input::Text;
     let format = if is_native { load::format(given)? } else { None };
     let headers = if is_native { options::headers(given)? } else { Vec::new() };
     let config = options::producer(given, format.is_some())?;
     let file = source::open(if is_native { given.value("file")? } else { None })?;
     let reports = is_native && given.output()? == Output::Table;
     block_on(async {
-        let encoders = match input {
-            Input::Text(_) => Encoder::all(given, &topic).await?,
-            _ => Vec::new(),
-        };
+        let encoders = if is_native { Encoder::all(given, &topic).await? } else { Vec::new() };
         let producer = start(&config)?;
         let is_new = reports && is_missing(config.client.clone(), &topic).await;
         let shared = Arc::new(Shared {

@@ -79,10 +79,10 @@ impl Source {
 }
 
 fn read(
-    mut file: File,
+    file: File,
     rules: &Rules,
     encoders: &[Encoder],
-    mut input: Input,
+    input: Input,
     is_guessed: bool,
     prompt: Option<File>,
     to: &mpsc::Sender<Chunk>,
@@ -92,23 +92,28 @@ fn read(
         LineParser { rules, encoders, lines: Lines::default(), number: 0, prompt, is_guessed };
     let mut progress = Progress::of_bytes(length_of(file.as_fd()));
     taken.show_prompt();
+    let failed =
+        |why: io::Error| Chunk::Failed(Vec::new(), format!("cannot read the input: {why}"));
+    let text = match input {
+        Input::Bytes => Ok(Box::new(file) as Box<dyn Read>),
+        Input::Text => ottla_config::utf8_reader(file, encoding_rs::UTF_8),
+    };
+    let mut text = match text {
+        Ok(text) => text,
+        Err(error) => return drop(to.blocking_send(failed(error))),
+    };
     loop {
-        let read = match file.read(&mut buffer) {
-            Err(error) if error.kind() == io::ErrorKind::Interrupted => continue,
-            read => read.map_err(|error| error.to_string()),
-        };
-        let is_end = read == Ok(0);
-        if let (Some(progress), Ok(length)) = (&mut progress, &read) {
-            progress.add(*length as u64);
-        }
-        let text = read.and_then(|length| input.decode(buffer.get(..length).unwrap_or_default()));
-        let chunk = match text {
-            Ok(text) => taken.take(&text, is_end),
-            Err(why) => {
-                let line = taken.number + 1;
-                let error = format!("cannot read standard input at line {line}: {why}");
-                Chunk::Failed(Vec::new(), error)
+        let read = text.read(&mut buffer);
+        let is_end = matches!(read, Ok(0));
+        let chunk = match read {
+            Ok(length) => {
+                if let Some(progress) = &mut progress {
+                    progress.add(length as u64);
+                }
+                taken.take(buffer.get(..length).unwrap_or_default(), is_end)
             }
+            Err(error) if error.kind() == io::ErrorKind::Interrupted => continue,
+            Err(error) => failed(error),
         };
         let ends = is_end || matches!(chunk, Chunk::Failed(..));
         if to.blocking_send(chunk).is_err() || ends {
