@@ -5,17 +5,22 @@
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
+use std::fmt;
 
-use time::{Date, Month, OffsetDateTime};
+use bytesize::{ByteSize, ParseOptions};
+use jiff::civil::{DateTime, datetime};
+use jiff::fmt::strtime::BrokenDownTime;
+use jiff::{SignedDuration, Span, SpanRelativeTo};
 
 use crate::definition::Kind;
-use crate::offset_reset::{digits, iso_duration_ms};
+use crate::offset_reset::digits;
 use crate::settings::definition_of;
 
 const SECOND: i64 = 1_000;
 const MINUTE: i64 = 60 * SECOND;
 const HOUR: i64 = 60 * MINUTE;
 const DAY: i64 = 24 * HOUR;
+const EPOCH: DateTime = datetime(1970, 1, 1, 0, 0, 0, 0);
 
 /// The length of a Unix time in milliseconds, from 2001 to 2286. Any other number is more likely
 /// to be seconds, microseconds or an age that lacks its unit.
@@ -102,55 +107,33 @@ pub fn setting_values(mut settings: BTreeMap<String, String>) -> BTreeMap<String
 /// # Errors
 /// The text is no such duration. A plain number is none, because only the caller knows its unit.
 pub fn duration_ms(text: &str) -> Result<i64, String> {
-    let ms = sum_of_periods(text.trim()).or_else(|| iso_duration_ms(text.trim()));
-    ms.ok_or_else(|| format!("'{text}' is not a duration: write 500ms, 45s, 30m, 2h or 7d"))
-}
-
-fn sum_of_periods(mut text: &str) -> Option<i64> {
-    let mut total = 0_i64;
-    loop {
-        let (number, rest) = split_number(text);
-        let (unit, rest) = split_while(rest, |letter| letter.is_ascii_alphabetic());
-        // Capitals are refused, because `1M` may be meant as a month.
-        let unit = match unit {
-            "ms" => 1,
-            "s" => SECOND,
-            "m" | "min" => MINUTE,
-            "h" => HOUR,
-            "d" => DAY,
-            _ => return None,
-        };
-        total = total.checked_add(multiply(number, unit)?)?;
-        text = rest.trim_start();
-        if text.is_empty() {
-            return Some(total);
-        }
-    }
-}
-
-/// Parses a number of bytes, or a size with a decimal (`10GB`) or binary (`10GiB`) unit. A rate may
-/// end in `/s`.
-///
-/// # Errors
-/// The text is no such size.
-pub fn size_bytes(text: &str) -> Result<i64, String> {
-    let bytes = digits(text.trim()).or_else(|| size_with_unit(text));
-    bytes.ok_or_else(|| format!("'{text}' is not a size: write 500kB, 50MB or 2GiB"))
-}
-
-fn size_with_unit(text: &str) -> Option<i64> {
-    let (number, unit) = split_number(text.trim());
-    let unit = unit.to_ascii_lowercase();
-    if matches!(unit.as_str(), "b" | "b/s" | "/s") {
-        return digits(number);
-    }
-    let unit = unit.trim_end_matches("/s");
-    let (prefix, base) = match unit.strip_suffix("ib") {
-        Some(prefix) => (prefix, 1_024_i64),
-        None => (unit.strip_suffix('b')?, 1_000),
+    let parse = |text: &str| {
+        // jiff would also read `18:30:00` as a duration, and `1,500ms` with a decimal comma.
+        let is_iso = text.contains(['P', 'p']);
+        let span = text.parse::<Span>().ok();
+        let span = span.filter(|it| is_iso || !(it.is_negative() || text.contains([':', ','])))?;
+        let duration = span.to_duration(SpanRelativeTo::days_are_24_hours()).ok()?;
+        i64::try_from(duration.as_millis()).ok()
     };
-    let (_, power) = ["k", "m", "g", "t"].into_iter().zip(1..).find(|it| it.0 == prefix)?;
-    multiply(number, base.pow(power))
+    parse(text.trim())
+        .ok_or_else(|| format!("'{text}' is not a duration: write 500ms, 45s, 30m, 2h or 7d"))
+}
+
+/// Parses a size with a decimal (`10GB`) or binary (`10GiB`) unit. A rate may end in `/s`.
+fn size_with_unit(text: &str) -> Option<i64> {
+    let text = text.trim().to_ascii_lowercase();
+    let size = text.trim_end_matches("/s");
+    if !size.ends_with(char::is_alphabetic) {
+        return digits(size.trim_end()).filter(|_| size != text);
+    }
+    // `1G` counts in 1,024s for some programs, and in 1,000s for others.
+    ParseOptions::default().reject_short_units().parse(size).ok()?.as_u64().try_into().ok()
+}
+
+/// Formats a size in decimal units, as `1.5 GB`.
+#[must_use]
+pub fn size_text(bytes: u64) -> impl fmt::Display {
+    ByteSize(bytes).display().si()
 }
 
 /// Parses a point in time into Unix milliseconds: a [date](date_ms), a [duration](duration_ms)
@@ -198,64 +181,38 @@ struct WrittenDate {
 
 impl WrittenDate {
     fn parse(text: &str) -> Option<Self> {
-        let text = text.trim().to_ascii_uppercase();
-        let (date, rest) = text.split_once(['T', ' ', '_']).unwrap_or((&text, "00:00"));
-        let (clock, zone) = split_while(rest, |it| it.is_ascii_digit() || ":.,".contains(it));
-        let zone_ms = if zone.is_empty() { None } else { Some(zone_ms(zone.trim_start())?) };
-        Some(Self { local_ms: midnight_ms(date)? + clock_ms(clock)?, zone_ms })
+        // Java may append the zone's name in brackets. Kafka's logs have a decimal comma.
+        let text = text.split('[').next()?.trim().to_ascii_uppercase().replace("UTC", "Z");
+        let text = text.replace(['T', '_'], " ").replace(',', ".");
+        let (fields, length) = ["%F %T%.f", "%F %R", "%F"]
+            .into_iter()
+            .find_map(|format| BrokenDownTime::parse_prefix(format, &text).ok())?;
+        let zone_ms = match text.get(length..)?.trim_start() {
+            "" if !text.ends_with(' ') => None,
+            zone => Some(zone_ms(zone).filter(|_| fields.hour().is_some())?),
+        };
+        let since_epoch = fields.to_datetime().ok()?.duration_since(EPOCH);
+        let mut local_ms = i64::try_from(since_epoch.as_nanos().div_euclid(1_000_000)).ok()?;
+        // Unix time has no leap second, so one counts as the last millisecond of its minute.
+        if text.contains(":60") {
+            local_ms += SECOND - 1 - local_ms.rem_euclid(SECOND);
+        }
+        Some(Self { local_ms, zone_ms })
     }
 }
 
-fn midnight_ms(date: &str) -> Option<i64> {
-    let mut fields = date.splitn(3, '-').map(digits);
-    let year = i32::try_from(fields.next()??).ok()?;
-    let month = Month::try_from(u8::try_from(fields.next()??).ok()?).ok()?;
-    let day = u8::try_from(fields.next()??).ok()?;
-    let date = Date::from_calendar_date(year, month, day).ok()?;
-    Some((date - OffsetDateTime::UNIX_EPOCH.date()).whole_days() * DAY)
-}
-
-/// Parses `18:30` or `18:30:05.25`. Kafka's logs have a comma before the fraction.
-fn clock_ms(clock: &str) -> Option<i64> {
-    let mut fields = clock.splitn(3, ':');
-    let hour = digits(fields.next()?).filter(|hour| *hour < 24)?;
-    let minute = digits(fields.next()?).filter(|minute| *minute < 60)?;
-    let ms = multiply(&fields.next().unwrap_or("0").replace(',', "."), SECOND)?;
-    // Unix time has no leap second, so one counts as the last millisecond of its minute.
-    let limit = if minute == 59 { MINUTE + SECOND } else { MINUTE };
-    (ms < limit).then(|| hour * HOUR + minute * MINUTE + ms.min(MINUTE - 1))
-}
-
-/// Parses `Z`, `UTC`, `+01`, `+0100` or `+01:00`. Java may append a name, as in `[Europe/Paris]`.
+/// Parses `Z`, `+01`, `+0100` or `+01:00`.
 fn zone_ms(zone: &str) -> Option<i64> {
-    let zone = zone.split('[').next()?;
-    let (sign, offset) = match zone {
-        "Z" | "UTC" => return Some(0),
-        _ if zone.starts_with('-') => (-1, zone.strip_prefix('-')?),
-        _ => (1, zone.strip_prefix('+')?),
-    };
-    let (hours, minutes) = offset.split_at_checked(2)?;
-    let minutes = if minutes.is_empty() { "00" } else { minutes.trim_start_matches(':') };
-    (minutes.len() == 2).then_some(sign * clock_ms(&format!("{hours}:{minutes}"))?)
+    let parse = |format| BrokenDownTime::parse(format, zone).ok()?.offset();
+    let seconds = if zone == "Z" { 0 } else { parse("%z").or_else(|| parse("%:::z"))?.seconds() };
+    Some(i64::from(seconds) * SECOND).filter(|ms| ms.abs() < DAY)
 }
 
-/// Multiplies an unsigned decimal number by `unit`, rounding down.
-fn multiply(number: &str, unit: i64) -> Option<i64> {
-    let (whole, fraction) = number.split_once('.').unwrap_or((number, "0"));
-    let mut part = 0;
-    for digit in fraction.chars().rev() {
-        part = (part + i64::from(digit.to_digit(10)?) * unit) / 10;
-    }
-    digits(whole)?.checked_mul(unit)?.checked_add(part).filter(|_| !fraction.is_empty())
-}
-
-fn split_number(text: &str) -> (&str, &str) {
-    let (number, rest) = split_while(text, |it| it.is_ascii_digit() || it == '.');
-    (number, rest.trim_start())
-}
-
-fn split_while(text: &str, belongs: fn(char) -> bool) -> (&str, &str) {
-    text.split_at(text.find(|it| !belongs(it)).unwrap_or(text.len()))
+/// The date and time in UTC of Unix milliseconds; `None` outside the years -9999 to 9999.
+/// `jiff::Timestamp` ends before the last day of 9999, which often stands for "never".
+#[must_use]
+pub fn utc(ms: i64) -> Option<DateTime> {
+    EPOCH.checked_add(SignedDuration::from_millis(ms)).ok()
 }
 
 #[cfg(test)]

@@ -3,7 +3,6 @@
 use ottla_bucket::FormatError;
 use ottla_metadata::BucketFence;
 use ottla_runtime::BlockingError;
-use time::OffsetDateTime;
 
 use crate::StoreError;
 
@@ -114,10 +113,6 @@ impl BucketError {
 /// Formats a Unix time in milliseconds as `--time` takes it.
 #[must_use]
 pub fn rfc3339(time_ms: i64) -> String {
-    let Ok(time) = OffsetDateTime::from_unix_timestamp_nanos(i128::from(time_ms) * 1_000_000)
-    else {
-        return format!("{time_ms} ms after 1970");
-    };
-    let (hour, minute, second, milli) = time.to_hms_milli();
-    format!("{}T{hour:02}:{minute:02}:{second:02}.{milli:03}Z", time.date())
+    let time = ottla_config::spelling::utc(time_ms);
+    time.map_or_else(|| format!("{time_ms} ms after 1970"), |time| format!("{time:.3}Z"))
 }

@@ -253,7 +253,7 @@ fn a_first_start_on_a_full_disk_says_how_large_it_is() {
     let beside = tempfile::tempdir().expect("a directory");
     let mut broker = disk.broker().spawn(beside.path());
     assert!(!broker.wait_for_exit(LIMIT).success());
-    assert!(broker.output().contains("disk full, 0 bytes of "), "{}", broker.output());
+    assert!(broker.output().contains("disk full, 0 B of "), "{}", broker.output());
     fs::remove_file(disk.path("ballast")).expect("removed");
     disk.broker().start().stop();
 }

@@ -1,10 +1,7 @@
 //! Parses and formats dates and durations as the Java tools do. Everything but Kafka's scripts
 //! parses with [`ottla_config::spelling`].
 
-use ottla_config::spelling::date_ms;
-use time::{Date, Duration, OffsetDateTime};
-
-const EPOCH: Date = OffsetDateTime::UNIX_EPOCH.date();
+use ottla_config::spelling::{date_ms, utc};
 
 /// Parses a `--to-datetime` value into epoch milliseconds: `yyyy-MM-ddTHH:mm:ss.SSS`, with an
 /// optional time zone (UTC by default).
@@ -40,9 +37,11 @@ pub(crate) fn duration(text: &str) -> Result<i64, String> {
 /// Formats a time in UTC, using the date and time letters of Java's `SimpleDateFormat`.
 #[must_use]
 pub fn date(format: &str, ms: i64) -> String {
-    let (days, in_day) = (ms.div_euclid(86_400_000), ms.rem_euclid(86_400_000));
-    let (year, month, day) = EPOCH.saturating_add(Duration::days(days)).to_calendar_date();
-    let (year, month, day) = (i64::from(year), i64::from(u8::from(month)), i64::from(day));
+    let in_day = ms.rem_euclid(86_400_000);
+    // A time beyond the calendar gets its first or last day.
+    let beyond = if ms < 0 { (-9999, 1, 1) } else { (9999, 12, 31) };
+    let (year, month, day) = utc(ms).map_or(beyond, |it| (it.year(), it.month(), it.day()));
+    let (year, month, day) = (i64::from(year), i64::from(month), i64::from(day));
     let mut out = String::new();
     let mut letters = format.chars().peekable();
     while let Some(letter) = letters.next() {

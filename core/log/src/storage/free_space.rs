@@ -38,29 +38,14 @@ pub struct DiskSpace {
 }
 
 impl fmt::Display for DiskSpace {
-    /// Formats as `1.5 MB of 24 MB free`.
+    /// Formats as `1.5 MB of 24.0 MB free`.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{} of {} free", Size(self.free), Size(self.total))
+        write!(f, "{} of {} free", size(self.free), size(self.total))
     }
 }
 
-/// A byte count in human-readable form.
-struct Size(u64);
-
-impl fmt::Display for Size {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (mut tenths, mut unit) = (u128::from(self.0) * 10, "bytes");
-        for larger in ["KB", "MB", "GB", "TB"] {
-            if tenths < 10_240 {
-                break;
-            }
-            (tenths, unit) = (tenths / 1024, larger);
-        }
-        match (tenths / 10, tenths % 10) {
-            (whole @ 0..10, part @ 1..) => write!(f, "{whole}.{part} {unit}"),
-            (whole, _) => write!(f, "{whole} {unit}"),
-        }
-    }
+fn size(bytes: u64) -> impl fmt::Display {
+    bytesize::ByteSize(bytes).display().si()
 }
 
 /// How much space is kept free on the disk of a log directory.

@@ -93,7 +93,7 @@ fn a_small_disk_is_not_kept_empty() {
     health.maintain_free_space();
     let refused = health.check_free_space().unwrap_err();
     assert!(refused.may_pass());
-    assert_eq!(refused.to_string(), "cannot write to /d: disk full, only 1023 KB of 16 MB free");
+    assert_eq!(refused.to_string(), "cannot write to /d: disk full, only 1.0 MB of 16.8 MB free");
     assert!(health.check().is_ok() && health.is_rejecting() && !health.is_full());
     disk.set_free(MB + MB / 4 - 1);
     health.maintain_free_space();
@@ -176,15 +176,6 @@ fn a_start_finds_the_reserve_of_the_last_one() {
     let (health, own) = kept(&disk);
     assert!(health.check_free_space().is_err());
     write(&own, 4_000).expect("there is a reserve");
-}
-
-#[test]
-fn sizes_are_short() {
-    let sizes = [(0, "0 bytes"), (1_023, "1023 bytes"), (1_536, "1.5 KB"), (24 * MB, "24 MB")];
-    for (bytes, text) in sizes {
-        assert_eq!(Size(bytes).to_string(), text);
-    }
-    assert_eq!(Size(u64::MAX).to_string(), "16777215 TB");
 }
 
 #[test]

@@ -2,8 +2,7 @@
 
 use std::ops::Range;
 
-use ottla_config::spelling::date_ms;
-use time::OffsetDateTime;
+use ottla_config::spelling::{date_ms, utc};
 
 const DAY_MS: i64 = 86_400_000;
 const DATE_LENGTH: usize = "2027-01-31".len();
@@ -66,19 +65,19 @@ impl Time {
 
     /// Reverses [`Self::parse`]. Returns `None` for a number that has no such text.
     pub(super) fn text(self, number: i64) -> Option<String> {
+        let moment = |seconds: i64| utc(seconds.checked_mul(1000)?).filter(|it| it.year() >= 0);
         let (Self::OfDay(digits) | Self::Timestamp(digits) | Self::LocalTimestamp(digits)) = self
         else {
-            return Some(date_text(moment(number.checked_mul(DAY_MS / 1000)?)?));
+            return Some(moment(number.checked_mul(DAY_MS / 1000)?)?.date().to_string());
         };
         let unit = 10_i64.pow(digits.into());
         let moment = moment(number.div_euclid(unit))?;
-        let (hour, minute, second) = moment.to_hms();
         let (fraction, width) = (number.rem_euclid(unit), usize::from(digits));
-        let clock = format!("{hour:02}:{minute:02}:{second:02}.{fraction:0width$}");
+        let clock = format!("{}.{fraction:0width$}", moment.time());
         match self {
             Self::OfDay(_) => (0..DAY_MS / 1000 * unit).contains(&number).then_some(clock),
-            Self::LocalTimestamp(_) => Some(format!("{}T{clock}", date_text(moment))),
-            _ => Some(format!("{}T{clock}Z", date_text(moment))),
+            Self::LocalTimestamp(_) => Some(format!("{}T{clock}", moment.date())),
+            _ => Some(format!("{}T{clock}Z", moment.date())),
         }
     }
 
@@ -126,15 +125,6 @@ impl Time {
             Self::Date => since_epoch(text, 3).filter(|ms| ms % DAY_MS == 0).map(|ms| ms / DAY_MS),
         }
     }
-}
-
-fn moment(seconds: i64) -> Option<OffsetDateTime> {
-    OffsetDateTime::from_unix_timestamp(seconds).ok().filter(|it| (0..=9999).contains(&it.year()))
-}
-
-fn date_text(moment: OffsetDateTime) -> String {
-    let (year, month, day) = moment.to_calendar_date();
-    format!("{year:04}-{:02}-{day:02}", u8::from(month))
 }
 
 fn since_epoch(text: &str, digits: u8) -> Option<i64> {

@@ -17,7 +17,7 @@ use std::path::{Path, PathBuf};
 use base64::Engine;
 use base64::alphabet::URL_SAFE;
 use base64::engine::general_purpose::{GeneralPurpose, NO_PAD};
-use time::{Duration, OffsetDateTime};
+use jiff::Timestamp;
 use uuid::Uuid;
 
 use super::{Owner, layout};
@@ -166,15 +166,8 @@ fn holds_logs(disk: &dyn Disk, dir: &Path) -> Result<bool, StorageError> {
 
 /// Formats a time as `java.util.Date` does, in UTC: `Sat Nov 21 04:40:30 UTC 2026`.
 fn java_date(wall_ms: i64) -> String {
-    let at = OffsetDateTime::UNIX_EPOCH.saturating_add(Duration::milliseconds(wall_ms));
-    let (hour, minute, second) = at.to_hms();
-    format!(
-        "{:.3} {:.3} {:02} {hour:02}:{minute:02}:{second:02} UTC {}",
-        at.weekday().to_string(),
-        at.month().to_string(),
-        at.day(),
-        at.year()
-    )
+    let at = Timestamp::from_millisecond(wall_ms).unwrap_or_default();
+    at.strftime("%a %b %d %T UTC %Y").to_string()
 }
 
 #[cfg(test)]
