@@ -22,7 +22,7 @@ static FAULTS: Mutex<Vec<Fault>> = Mutex::new(Vec::new());
 pub enum Moment {
     /// Before it reads its mailbox.
     Before,
-    /// After it has drained its mailbox.
+    /// After it has handled a batch of messages.
     After,
 }
 

@@ -14,6 +14,7 @@ mod clock;
 mod concurrent_map;
 mod cores;
 mod deadline;
+mod drain;
 mod exit_notice;
 mod fatal_error;
 pub mod fault;

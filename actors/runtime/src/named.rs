@@ -12,12 +12,13 @@ use actix::dev::ContextFut;
 use actix::dev::channel::{AddressReceiver, channel};
 use actix::{Actor, Addr, AsyncContext, Context};
 
-/// The mailbox capacity of an actor started with `start_here`.
-pub(super) const HERE_MAILBOX: usize = 16;
-
 use super::Activity;
 use super::actor_stats::Stopwatch;
+use super::drain::Drain;
 use super::fault::{self, Moment};
+
+/// The mailbox capacity of an actor started with `start_here`.
+pub(super) const HERE_MAILBOX: usize = 16;
 
 /// An actor's name in log lines.
 pub type ActorName = Arc<str>;
@@ -64,8 +65,10 @@ pub(super) fn build<A: Actor<Context = Context<A>>>(
     receiver: AddressReceiver<A>,
     factory: impl FnOnce(&mut Context<A>) -> A,
 ) -> Named {
-    let identity = Rc::new(Identity { name, send_futures: Cell::new(0) });
     let mut context = Context::with_receiver(receiver);
+    let drain = Drain::install(&mut context);
+    // The first future in the context is that of `drain`.
+    let identity = Rc::new(Identity { name, send_futures: Cell::new(1) });
     let actor = {
         let _turn = CurrentActorGuard::of(&identity);
         factory(&mut context)
@@ -75,6 +78,7 @@ pub(super) fn build<A: Actor<Context = Context<A>>>(
         stopwatch,
         activity: None,
         waker: None,
+        drain,
         future: Box::pin(context.into_future(actor)),
     }
 }
@@ -90,12 +94,19 @@ pub fn start_here<A: Actor<Context = Context<A>>>(name: impl Into<ActorName>, ac
 trait ActorTask: Future<Output = ()> {
     /// Spawns a future that does nothing, and returns how many the context has had, with this one.
     fn spawn_probe(self: Pin<&mut Self>) -> usize;
+
+    /// Whether anybody can still send to the actor.
+    fn has_address(self: Pin<&mut Self>) -> bool;
 }
 
 impl<A: Actor<Context = Context<A>>> ActorTask for ContextFut<A, Context<A>> {
     fn spawn_probe(self: Pin<&mut Self>) -> usize {
         // actix numbers the futures of a context from 1.
         self.get_mut().ctx().spawn(actix::fut::ready(())).into_usize()
+    }
+
+    fn has_address(self: Pin<&mut Self>) -> bool {
+        self.get_mut().ctx().connected()
     }
 }
 
@@ -107,6 +118,7 @@ pub(super) struct Named {
     pub(super) activity: Option<Arc<Activity>>,
     /// The waker that `activity` has, so that only a migration takes its lock.
     waker: Option<Waker>,
+    drain: Drain,
     future: Pin<Box<dyn ActorTask>>,
 }
 
@@ -116,7 +128,7 @@ impl Named {
         actix_rt::spawn(self);
     }
 
-    /// Whether the actor has spawned nothing into its context but this crate's timers.
+    /// Whether the actor has spawned nothing into its context but this crate's futures.
     pub(super) fn has_only_send_futures(&mut self) -> bool {
         let known = &self.identity.send_futures;
         known.update(|count| count + 1);
@@ -140,7 +152,11 @@ impl Future for Named {
             activity.set_waker(this.waker.clone());
         }
         let begun = this.stopwatch.as_mut().and_then(Stopwatch::begin);
-        let polled = this.future.as_mut().poll(cx);
+        let polled = if this.future.as_mut().has_address() {
+            this.future.as_mut().poll(cx)
+        } else {
+            this.drain.watch(cx.waker(), |cx| this.future.as_mut().poll(cx))
+        };
         if let Some(stopwatch) = &this.stopwatch {
             stopwatch.end(begun);
         }

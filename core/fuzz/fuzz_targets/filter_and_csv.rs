@@ -32,8 +32,8 @@ use tokio::time::Instant;
 
 fn search(filter: &str, value: &str) {
     let Ok(expression) = Expression::parse(filter) else { return };
-    let context = expression.context(Instant::now() + Duration::from_secs(5));
-    let result = expression.test(&context, |_, fields| {
+    let (context, deadline) = (expression.context(), Instant::now() + Duration::from_secs(5));
+    let result = expression.test(&context, deadline, |_, fields| {
         from_json(value, fields).unwrap_or_else(|| value.to_owned().into())
     });
     let Some(prefilter) = Prefilter::of(expression.tree().clone()) else { return };

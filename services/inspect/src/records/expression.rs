@@ -1,7 +1,7 @@
 //! Filters in the Common Expression Language, restricted so that their cost is bounded.
 //!
-//! The interpreter has no limits of its own. So a loop may only test the items of a record's own
-//! lists, which keeps values from growing, and every step of a loop checks a deadline.
+//! The interpreter does not limit the size of values. So a loop may only test the items of a
+//! record's own lists. A deadline interrupts it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, LazyLock};
@@ -26,7 +26,6 @@ const MAX_PATTERN_BYTES: usize = 1 << 20;
 const VARIABLES: [&str; 6] = ["key", "value", "headers", "partition", "offset", "timestamp"];
 const TYPES: [&str; 9] =
     ["bool", "bytes", "double", "int", "list", "map", "null_type", "string", "uint"];
-const HAS_TIME: &str = "@has_time";
 const MATCHES: &str = "@matches";
 
 static LIBRARY: LazyLock<Arc<Env>> = LazyLock::new(|| Arc::new(Env::stdlib()));
@@ -96,7 +95,7 @@ impl Expression {
                 call.target.as_deref_mut().into_iter().chain(&mut call.args).collect()
             }
             Expr::Comprehension(it) => {
-                bound_loop(it)?;
+                check_loop(it)?;
                 self.loop_variables.extend([it.iter_var.clone(), it.accu_var.clone()]);
                 vec![&mut it.iter_range, &mut it.loop_step]
             }
@@ -141,12 +140,11 @@ impl Expression {
         Ok(())
     }
 
-    /// The functions for [`Self::test`]. A result counts only if it came before `deadline`.
-    pub(super) fn context(&self, deadline: Instant) -> Context<'static, 'static> {
+    /// The functions for [`Self::test`].
+    pub(super) fn context(&self) -> Context<'static, 'static> {
         let (mut context, patterns) =
             (Context::with_env(Arc::clone(&LIBRARY)), self.patterns.clone());
-        // Neither name can conflict with a function of the library.
-        _ = context.add_function(HAS_TIME, move || Instant::now() < deadline);
+        // The name cannot conflict with a function of the library.
         _ = context.add_function(MATCHES, move |text: Arc<String>, index: u64| {
             patterns.get(index as usize).is_some_and(|it| it.is_match(&text))
         });
@@ -156,9 +154,12 @@ impl Expression {
     pub(super) fn test(
         &self,
         context: &Context<'_, '_>,
+        deadline: Instant,
         variable: impl Fn(&str, &Fields) -> Value,
     ) -> Result<bool, cel::ExecutionError> {
+        let is_late = move || Instant::now() >= deadline;
         let mut scope = context.new_inner_scope();
+        scope.set_interrupt(&is_late);
         for (name, fields) in &self.variables {
             scope.add_variable_from_value(*name, variable(name, fields));
         }
@@ -174,24 +175,18 @@ pub(super) fn explain(error: &cel::ExecutionError) -> String {
     let cel::ExecutionError::NoSuchOverload(call) = error else { return error.to_string() };
     let operation = call.function().replace(['_', '@'], "");
     match (operation.as_str(), call.argument_types()) {
-        (".", [parent, ..]) => format!("a value of type {parent} has no fields"),
+        ("." | "?.", [parent, ..]) => format!("a value of type {parent} has no fields"),
         (_, types) => format!("'{operation}' cannot be applied to {}", types.join(" and ")),
     }
 }
 
-fn bound_loop(comprehension: &mut ComprehensionExpr) -> Result<(), String> {
+fn check_loop(comprehension: &ComprehensionExpr) -> Result<(), String> {
     if !matches!(comprehension.accu_init.expr, Expr::Literal(_)) {
         return Err("map() and filter() are not supported: use exists() or all()".to_owned());
     }
     if !is_stored(&comprehension.iter_range) {
         return Err("a loop must go over a field of the record, or over constants".to_owned());
     }
-    let call = |name: &str, args| IdedExpr {
-        id: 0,
-        expr: Expr::Call(CallExpr { func_name: name.to_owned(), target: None, args }),
-    };
-    let both = vec![call(HAS_TIME, Vec::new()), std::mem::take(&mut comprehension.loop_cond)];
-    comprehension.loop_cond = call(operators::LOGICAL_AND, both);
     Ok(())
 }
 
@@ -276,8 +271,8 @@ mod tests {
 
     fn test(filter: &str, json: &str, time: Duration) -> Option<bool> {
         let expression = Expression::parse(filter).unwrap();
-        let context = expression.context(Instant::now() + time);
-        expression.test(&context, |_, fields| from_json(json, fields).unwrap()).ok()
+        let (context, deadline) = (expression.context(), Instant::now() + time);
+        expression.test(&context, deadline, |_, fields| from_json(json, fields).unwrap()).ok()
     }
 
     #[test]
@@ -291,7 +286,8 @@ mod tests {
             ("has(value.id) && !has(value.other)", Some(true)),
             ("value.id > 0 && size(value) == 3", Some(true)),
             ("((((((((value.price > 1))))))))", Some(true)),
-            ("value.?other.?id.orValue(0) == 0 && !value.?price.?id.hasValue()", Some(true)),
+            ("value.?other.?id.orValue(0) == 0", Some(true)),
+            ("value.?price.?id.hasValue()", None),
             ("value.other == 1", None),
             ("value.id", None),
         ] {
@@ -303,12 +299,13 @@ mod tests {
     fn a_type_mismatch_is_explained_in_words() {
         for (filter, expected) in [
             ("value.id == 1", "a value of type string has no fields"),
+            ("value.?id.hasValue()", "a value of type string has no fields"),
             ("value > 1", "'>' cannot be applied to string and int"),
         ] {
             let expression = Expression::parse(filter).unwrap();
-            let context = expression.context(Instant::now() + Duration::from_secs(600));
-            let error = expression.test(&context, |_, _| "text".into()).unwrap_err();
-            assert_eq!(explain(&error), expected);
+            let deadline = Instant::now() + Duration::from_secs(600);
+            let result = expression.test(&expression.context(), deadline, |_, _| "text".into());
+            assert_eq!(explain(&result.unwrap_err()), expected);
         }
     }
 
@@ -325,7 +322,7 @@ mod tests {
     #[test]
     fn nested_loops_end_at_the_deadline() {
         let filter = "value.all(a, value.all(b, value.all(c, value.all(d, a == d))))";
-        assert!(test(filter, &format!("{:?}", [0; 1000]), Duration::from_millis(20)).is_some());
+        assert_eq!(test(filter, &format!("{:?}", [0; 1000]), Duration::from_millis(20)), None);
     }
 
     #[test]

@@ -138,11 +138,11 @@ impl Filter {
     /// Returns the test of text and expression, for the records of one fetch. It runs on a worker.
     pub fn matcher(self: &Arc<Self>) -> impl Fn(&ConsumerRecord) -> Result<bool> + use<> {
         let (filter, deadline) = (Arc::clone(self), Instant::now() + TIME_LIMIT);
-        let context = self.expression.as_ref().map(|it| it.context(deadline));
+        let context = self.expression.as_ref().map(Expression::context);
         move |record| {
             let has_text = filter.text.as_ref().is_none_or(|it| filter.contains(record, it));
             let Some(context) = context.as_ref().filter(|_| has_text) else { return Ok(has_text) };
-            let matches = filter.satisfies(record, context);
+            let matches = filter.satisfies(record, context, deadline);
             match Instant::now() < deadline {
                 true => Ok(matches),
                 false => Err(timed_out()),
@@ -166,7 +166,12 @@ impl Filter {
             || record.headers.iter().any(|header| header.value.as_deref().is_some_and(is_in))
     }
 
-    fn satisfies(&self, record: &ConsumerRecord, context: &Context<'_, '_>) -> bool {
+    fn satisfies(
+        &self,
+        record: &ConsumerRecord,
+        context: &Context<'_, '_>,
+        deadline: Instant,
+    ) -> bool {
         let Some(expression) = &self.expression else { return true };
         let value = LazyCell::new(|| self.decode(record, Part::Value));
         if let Some(prefilter) = &self.prefilter {
@@ -180,7 +185,7 @@ impl Filter {
                 Verdict::Fails | Verdict::MayMatch => {}
             }
         }
-        let result = expression.test(context, |name, fields| match name {
+        let result = expression.test(context, deadline, |name, fields| match name {
             "value" => (*value).as_ref().map(|it| to_variable(it, fields)).into(),
             _ => self.variable(record, name, fields),
         });

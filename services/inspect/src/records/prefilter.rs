@@ -217,10 +217,12 @@ mod tests {
             ("value.b || value.a.all(value, value.b)", r#"{"a":[{"b":true}],"b":false}"#, MayMatch),
         ] {
             let expression = Expression::parse(filter).unwrap();
-            let context = expression.context(Instant::now() + Duration::from_secs(600));
+            let context = expression.context();
+            let deadline = Instant::now() + Duration::from_secs(600);
             let prefilter = Prefilter::of(expression.tree().clone()).unwrap();
             assert_eq!(prefilter.test(&context, json.as_bytes()), expected, "{filter} on {json}");
-            let whole = expression.test(&context, |_, fields| from_json(json, fields).unwrap());
+            let whole =
+                expression.test(&context, deadline, |_, fields| from_json(json, fields).unwrap());
             assert_eq!(whole.ok(), (expected != Fails).then_some(expected == MayMatch), "{filter}");
         }
     }

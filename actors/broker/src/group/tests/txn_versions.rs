@@ -118,7 +118,10 @@ fn a_bad_commit_changes_nothing() {
             (good.clone().with_producer_id(12_345.into()), E::InvalidProducerIdMapping),
             (good.clone().with_producer_id((-1).into()), E::InvalidProducerIdMapping),
             (good.clone().with_transactional_id(text("other").into()), E::InvalidProducerIdMapping),
-            (good.clone().with_generation_id(3).with_member_id(text("m")), E::IllegalGeneration),
+            (
+                good.clone().with_generation_id_or_member_epoch(3).with_member_id(text("m")),
+                E::IllegalGeneration,
+            ),
             (good.clone().with_group_id(text("").into()), E::InvalidGroupId),
             (unknown_topic, E::UnknownTopicOrPartition),
         ] {

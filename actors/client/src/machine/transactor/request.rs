@@ -215,7 +215,7 @@ pub(super) fn commit_offsets(
         .with_producer_id(producer.id.0.into())
         .with_producer_epoch(producer.epoch.0)
         .with_group_id(text(&offsets.group).into())
-        .with_generation_id(member.map_or(-1, |member| member.generation))
+        .with_generation_id_or_member_epoch(member.map_or(-1, |member| member.generation))
         .with_member_id(member.map(|member| text(&member.member_id)).unwrap_or_default())
         .with_group_instance_id(member.and_then(|member| member.instance_id.as_deref()).map(text))
         .with_topics(topics.collect());
