@@ -7,6 +7,7 @@
 
 pub mod base;
 pub mod codec;
+pub mod dropped_jobs;
 pub mod messages;
 pub mod record;
 pub mod tasks;

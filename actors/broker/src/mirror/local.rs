@@ -62,7 +62,7 @@ pub(super) async fn apply(
     handles: &MirrorHandles,
     command: MirrorCommand,
 ) -> Result<LogEnd, PartitionError> {
-    let MirrorCommand { assignment, write, missed, .. } = command;
+    let MirrorCommand { assignment, write, missed, dropped_end, .. } = command;
     let Assignment { partition, topic_id, leader_epoch: epoch, .. } = assignment;
     if let Some(missed) = missed {
         let reason = format!(
@@ -77,7 +77,7 @@ pub(super) async fn apply(
     let partitions = &*handles.partitions;
     let is_append = matches!(write, MirrorWrite::Append { .. });
     let (reply, written) = ReplyPort::oneshot();
-    partitions.send(&partition, WriteMirrored { topic_id, epoch, write, reply });
+    partitions.send(&partition, WriteMirrored { topic_id, epoch, write, dropped_end, reply });
     let position = written.await?;
     let last_batch = match is_append || position.start == position.end {
         true => None,

@@ -30,6 +30,7 @@ pub(crate) async fn truncate_adopted(
                 leader_start: Offset::NONE,
                 expired: None,
                 late_writes_start: None,
+                dropped_end: Offset::ZERO,
             };
             let (reply, applied) = ReplyPort::oneshot();
             partitions.send(&partition, Replicate { command, reply });

@@ -279,7 +279,7 @@ impl Handler<Replicate> for PartitionActor {
     fn handle(&mut self, msg: Replicate, ctx: &mut Context<Self>) {
         let Replicate { command, reply } = msg;
         let unchanged = self.position_if_unchanged_by(&command);
-        let late_writes_start = command.late_writes_start;
+        let LogCommand { late_writes_start, dropped_end, .. } = command;
         let LogCommand { topic_id, epoch, action, committed, leader_start, expired, .. } = command;
         // The topic may have been re-created since the fetch, and leader epochs restart with it.
         if topic_id != self.cell.topic_id {
@@ -313,6 +313,7 @@ impl Handler<Replicate> for PartitionActor {
                     leader_start,
                     expired,
                     late_writes_start,
+                    dropped_end,
                     is_stale_from_kafka,
                     is_adding,
                     is_mirrored,

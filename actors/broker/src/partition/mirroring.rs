@@ -24,6 +24,8 @@ pub(crate) struct WriteMirrored {
     /// The leader epoch that the partition must have.
     pub(crate) epoch: LeaderEpoch,
     pub(crate) write: MirrorWrite,
+    /// The source's [dropped end](ottla_wire::dropped_jobs).
+    pub(crate) dropped_end: Offset,
     pub(crate) reply: ReplyPort<ReplicateReply>,
 }
 
@@ -47,7 +49,7 @@ impl Handler<WriteMirrored> for PartitionActor {
         if let Err(refusal) = admitted.and_then(|()| self.log()) {
             return msg.refuse(refusal);
         }
-        let WriteMirrored { epoch, write, reply, .. } = msg;
+        let WriteMirrored { epoch, write, dropped_end, reply, .. } = msg;
         let in_flight = self.in_flight_actions.begin();
         let reply = ReplyPort::new(move |response| {
             drop(in_flight);
@@ -62,6 +64,7 @@ impl Handler<WriteMirrored> for PartitionActor {
             expired: None,
             is_stale_from_kafka: false,
             late_writes_start: None,
+            dropped_end,
             is_adding: false,
             is_mirrored: true,
             reply,

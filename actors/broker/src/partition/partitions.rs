@@ -575,6 +575,12 @@ impl Partitions {
         (!cell.offline.load(Ordering::Acquire))
             .then_some(PartitionError::NotLeader { leader, epoch })
     }
+
+    /// The [dropped end](ottla_wire::dropped_jobs) of a hosted partition whose log is open.
+    #[must_use]
+    pub fn dropped_end(&self, partition: &TopicPartition) -> Offset {
+        self.cells.get(partition).map_or(Offset::ZERO, |it| it.high_watermark.queues.dropped_end())
+    }
 }
 
 /// Closes or deletes the log of a partition whose actor has died. Retries until that is done or the

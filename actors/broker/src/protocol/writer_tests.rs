@@ -164,6 +164,7 @@ fn a_response_ends_if_its_log_was_truncated_although_the_file_has_grown_again() 
                 leader_start: Offset::NONE,
                 expired: None,
                 late_writes_start: None,
+                dropped_end: Offset::ZERO,
             };
             let (reply, response) = ReplyPort::oneshot();
             rig.partitions.send(&name, Replicate { command, reply });

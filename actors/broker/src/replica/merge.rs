@@ -231,6 +231,7 @@ impl Merger {
             leader_start: Offset::NONE,
             expired: None,
             late_writes_start: None,
+            dropped_end: Offset::ZERO,
         };
         let (reply, applied) = ReplyPort::oneshot();
         self.handles.partitions.send(&merge.partition, Replicate { command, reply });

@@ -22,6 +22,7 @@ use kafka_protocol::messages::{ListOffsetsRequest, ListOffsetsResponse};
 use ottla_log::partition::{Isolation, PartitionError, TieredHistory};
 use ottla_wire::base::{HashMap, LeaderEpoch, Offset, TopicPartition};
 use ottla_wire::codec::legacy::{OffsetList, encode_offset_lists, max_offset_counts};
+use ottla_wire::dropped_jobs;
 
 use super::{Request, Segment, targets};
 use crate::partition::messages::{ListBoundaries, ListOffset};
@@ -126,7 +127,20 @@ async fn serve(request: Request, body: ListOffsetsRequest) {
     if body.replica_id.0 >= 0 && request.may_replicate() {
         add_tiered_histories(&request, &body, &mut topics).await;
     }
+    if dropped_jobs::is_asked(&body.unknown_tagged_fields) {
+        add_dropped_ends(&request, &mut topics);
+    }
     request.respond(&ListOffsetsResponse::default().with_topics(topics));
+}
+
+fn add_dropped_ends(request: &Request, topics: &mut [ListOffsetsTopicResponse]) {
+    for topic in topics {
+        for response in topic.partitions.iter_mut().filter(|it| it.error_code == 0) {
+            let partition = TopicPartition::new(topic.name.as_str(), response.partition_index);
+            let end = request.node.partitions.dropped_end(&partition);
+            dropped_jobs::set_end(&mut response.unknown_tagged_fields, end);
+        }
+    }
 }
 
 /// Tells a follower that will start at the local log start offset what precedes it.

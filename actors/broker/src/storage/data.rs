@@ -89,6 +89,7 @@ impl StorageActor {
         };
         let limit = msg.plan.limit;
         let expired = slot.log.expired().missed_from(msg.start);
+        let dropped_end = slot.log.log().dropped_end();
         let late_writes_start = Some(slot.log.late_writes_start())
             .filter(|it| !msg.plan.is_consumer && *it > msg.start);
         let older = matches!(&read, Ok(LogRead::Records(found)) if slot.log.is_older(found, limit));
@@ -138,6 +139,7 @@ impl StorageActor {
                     aborted,
                     more,
                     late_writes_start,
+                    dropped_end,
                     expired,
                     ..ReadOutcome::of(&plan)
                 }));

@@ -37,6 +37,7 @@ pub(crate) struct FollowLog {
     pub(crate) leader_start: Offset,
     pub(crate) expired: Option<Expired>,
     pub(crate) late_writes_start: Option<Offset>,
+    pub(crate) dropped_end: Offset,
     /// Whether the replica was outside Kafka's ISR at a takeover, and still is.
     pub(crate) is_stale_from_kafka: bool,
     /// Whether a reassignment is adding the replica.
@@ -385,6 +386,8 @@ impl Slot {
                     (None, Some(at)) => self.truncate(dir, at, TruncationReason::Diverged),
                     (None, None) => Ok(()),
                 };
+                let begun =
+                    begun.and_then(|()| self.log.inherit_dropped_end(message.dropped_end, records));
                 let late_start = message.late_writes_start.unwrap_or(Offset::ZERO);
                 begun.and_then(|()| self.log.append_copied(now, records, late_start)).map(|done| {
                     rolled = done.rolled;
@@ -397,6 +400,7 @@ impl Slot {
                 })
             }
             FollowerAction::Mirror(write) => {
+                self.log.inherit_dropped_end(message.dropped_end, message.records())?;
                 self.log.write_mirrored(dir, now, write).map(|done| rolled = done.rolled)
             }
             FollowerAction::Rewind(fork) => {
@@ -424,6 +428,7 @@ impl Slot {
                 Ok(())
             }
         });
+        self.publish_dropped_end();
         let mut is_trimmed = false;
         let result = result.and_then(|()| {
             if !is_merge {

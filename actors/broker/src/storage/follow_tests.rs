@@ -73,6 +73,7 @@ fn command(action: FollowerAction, committed: i64) -> LogCommand {
         leader_start: Offset::NONE,
         expired: None,
         late_writes_start: None,
+        dropped_end: Offset::ZERO,
     }
 }
 

@@ -61,6 +61,7 @@ impl StorageActor {
                 if !self.dir.log_dir().take_high_watermark_confirmation(&name) {
                     slot.commits.distrust_below(bounds.log_end);
                 }
+                slot.publish_dropped_end();
                 let id = self.slots.insert(slot);
                 self.publish_damage(id);
                 if let Some(slot) = self.slots.get_mut(id) {

@@ -101,6 +101,7 @@ impl StorageActor {
             Ok(job) => job,
             Err(error) => return reply.send(Err(error)),
         };
+        slot.publish_dropped_end();
         let claim = Claim::new(&self.dir, slot.log.log().partition());
         self.handles.used(id, &mut self.slots);
         self.replacing += 1;
@@ -121,6 +122,11 @@ impl StorageActor {
 }
 
 impl Slot {
+    /// Shows the log's dropped end to lookups, before any read can find the jobs missing.
+    pub(super) fn publish_dropped_end(&self) {
+        self.high_watermark.queues.set_dropped_end(self.log.log().dropped_end());
+    }
+
     pub(super) fn roll_for_compaction(&mut self, now: Tick) -> Result<bool, StorageError> {
         let config = self.log.log().config();
         // Any other log is rolled only because its active segment has expired.

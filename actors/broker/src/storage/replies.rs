@@ -94,6 +94,8 @@ pub struct ReadOutcome {
     pub expired: Option<Expired>,
     /// For a replica, `PartitionLog::late_writes_start` if that is above the fetch offset.
     pub late_writes_start: Option<Offset>,
+    /// The log's [dropped end](ottla_wire::dropped_jobs). A read at its tail leaves this at 0.
+    pub dropped_end: Offset,
     /// Set if the records are yet to come from tiered storage. It signals when to read again.
     pub download: Option<ottla_runtime::watch::Receiver<()>>,
 }
@@ -112,6 +114,7 @@ impl ReadOutcome {
             diverging: None,
             expired: None,
             late_writes_start: None,
+            dropped_end: Offset::ZERO,
             download: None,
         }
     }

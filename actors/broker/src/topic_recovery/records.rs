@@ -106,7 +106,13 @@ impl Job {
         for _ in 0..COMMIT_ATTEMPTS {
             let write = std::mem::replace(&mut next, MirrorWrite::Locate);
             let (reply, written) = ReplyPort::oneshot();
-            let message = WriteMirrored { topic_id: self.topic.id, epoch, write, reply };
+            let message = WriteMirrored {
+                topic_id: self.topic.id,
+                epoch,
+                write,
+                dropped_end: Offset::ZERO,
+                reply,
+            };
             self.host.partitions.send(&partition, message);
             match written.await {
                 Err(PartitionError::TimedOut) => {}

@@ -129,6 +129,7 @@ pub struct Plan {
     pub(super) now_ms: i64,
     /// What stays in the log of a queue, whose records do not supersede each other.
     pub(super) jobs: Option<Jobs>,
+    pub(super) dropped_end: Offset,
 }
 
 impl Plan {
@@ -153,6 +154,7 @@ impl Plan {
             producers: log.last_records_of_active_producers(),
             now_ms: now.wall_ms,
             jobs: None,
+            dropped_end: log.log().dropped_end(),
             snapshot,
         }))
     }

@@ -9,7 +9,8 @@
 //!   is open in no producer snapshot.
 //! - A batch without records goes, unless it carries an active producer's state or is the last of
 //!   the range, where it tells readers and followers how far the offsets reach.
-//! - In the log of a queue, keys do not matter: a record stays if it is unfinished.
+//! - In the log of a queue, keys do not matter: a record stays if it is unfinished. Markers and
+//!   aborted records wait until they lie below the [dropped end](ottla_wire::dropped_jobs).
 
 use std::sync::Arc;
 
@@ -37,6 +38,8 @@ pub(super) struct Rules {
     pub(super) producers: HashMap<ProducerId, LastRecord>,
     /// The records that stay, if the log is that of a queue.
     pub(super) unfinished: Option<Arc<Unfinished>>,
+    /// The log's dropped end before the pass.
+    pub(super) dropped_end: Offset,
 }
 
 impl Rules {
@@ -110,6 +113,7 @@ pub(super) struct Filter {
     earliest_horizon: Option<i64>,
     /// The first batch of the clean section with a tombstone that no pass has mapped.
     unmapped: Option<Offset>,
+    dropped_end: Offset,
 }
 
 impl Filter {
@@ -123,12 +127,18 @@ impl Filter {
             block: Vec::new(),
             earliest_horizon: None,
             unmapped: None,
+            dropped_end: Offset::ZERO,
         }
     }
 
     /// For each record of the last batch that got [`Verdict::Rewrite`], whether it stays.
     pub(super) fn keep(&self) -> &[bool] {
         &self.keep
+    }
+
+    /// The offset after the last job that has been judged and does not stay; 0 if there is none.
+    pub(super) fn dropped_end(&self) -> Offset {
+        self.dropped_end
     }
 
     /// Whether the pass has read a batch of the transaction that `marker` ends. Such a batch counts
@@ -177,7 +187,11 @@ impl Filter {
         unpacker: &mut Unpacker,
     ) -> Result<Verdict<'a>, Problem> {
         let header = &batch.header;
-        let verdict = if header.records_count == 0 {
+        let has_no_jobs = header.records_count == 0 || header.is_control() || place.is_aborted;
+        let is_above = header.next_offset() > self.rules.dropped_end;
+        let verdict = if self.rules.unfinished.is_some() && has_no_jobs && is_above {
+            Verdict::Copy
+        } else if header.records_count == 0 {
             Verdict::Drop
         } else if header.is_control() {
             self.judge_control(batch, unpacker)?
@@ -226,6 +240,7 @@ impl Filter {
         let header = &batch.header;
         // The header of an old compressed message does not have its first offset.
         if !header.is_wrapper() && unfinished.count(header.base_offset..header.next_offset()) == 0 {
+            self.dropped_end = header.next_offset();
             return Ok(Verdict::Drop);
         }
         let unpacked = unpacker.unpack(batch)?;
@@ -233,6 +248,9 @@ impl Filter {
         self.keep.clear();
         while let Some(record) = records.next_record()? {
             let is_unfinished = unfinished.count(record.offset..record.offset.plus(1)) > 0;
+            if !is_unfinished {
+                self.dropped_end = record.offset.plus(1);
+            }
             self.keep.push(tally.count(is_unfinished, false));
         }
         let delete_horizon_ms = header.delete_horizon_ms();

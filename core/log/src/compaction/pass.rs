@@ -91,6 +91,7 @@ pub struct Pass {
     now_ms: i64,
     producers: HashMap<ProducerId, LastRecord>,
     jobs: Option<Jobs>,
+    dropped_end: Offset,
     phase: Phase,
 }
 
@@ -98,7 +99,17 @@ impl Pass {
     /// Prepares a pass. Memory is allocated and files are opened only by its steps.
     #[must_use]
     pub fn new(plan: Plan, limits: Limits) -> Self {
-        let Plan { snapshot, hold, first_dirty, end, aborted, producers, now_ms, jobs } = plan;
+        let Plan {
+            snapshot,
+            hold,
+            first_dirty,
+            end,
+            aborted,
+            producers,
+            now_ms,
+            jobs,
+            dropped_end,
+        } = plan;
         let source = Source {
             snapshot,
             hold,
@@ -107,7 +118,8 @@ impl Pass {
             stats: PassStats::default(),
             current: None,
         };
-        Self { source, limits, first_dirty, end, now_ms, producers, jobs, phase: Phase::Starting }
+        let phase = Phase::Starting;
+        Self { source, limits, first_dirty, end, now_ms, producers, jobs, dropped_end, phase }
     }
 
     /// The work done so far.
@@ -174,6 +186,7 @@ impl Pass {
             may_expire: self.limits.may_expire,
             producers: std::mem::take(&mut self.producers),
             unfinished: self.jobs.as_ref().map(|jobs| Arc::clone(&jobs.unfinished)),
+            dropped_end: self.dropped_end,
         };
         let count = snapshot.segments().partition_point(|it| it.base_offset < mapping.end);
         Rewriting::new(Filter::new(rules, mapping.keys), &snapshot.segments()[..count])

@@ -4,7 +4,7 @@
 //! not finished, and deletes only below that.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
 
 use ottla_wire::base::Offset;
 use parking_lot::Mutex;
@@ -16,6 +16,7 @@ use super::Unfinished;
 pub struct QueueHold {
     state: Mutex<State>,
     kept_bytes: AtomicU64,
+    dropped_end: AtomicI64,
 }
 
 #[derive(Debug, Default)]
@@ -124,6 +125,17 @@ impl QueueHold {
     #[must_use]
     pub fn kept_bytes(&self) -> u64 {
         self.kept_bytes.load(Ordering::Relaxed)
+    }
+
+    /// The log's [dropped end](ottla_wire::dropped_jobs), for others than its owner.
+    #[must_use]
+    pub fn dropped_end(&self) -> Offset {
+        Offset(self.dropped_end.load(Ordering::Acquire))
+    }
+
+    /// Sets [`Self::dropped_end`].
+    pub fn set_dropped_end(&self, end: Offset) {
+        self.dropped_end.store(end.0, Ordering::Release);
     }
 
     /// The latest answer with what the last pass has left, if the log has a queue.

@@ -6,6 +6,7 @@
 use bytes::Bytes;
 use ottla_wire::base::fields::{FieldError, Reader, Writer};
 use ottla_wire::base::{BrokerId, LeaderEpoch, Offset, TopicId};
+use ottla_wire::dropped_jobs;
 
 use super::{FollowerPosition, LogCommand, PartitionId};
 use crate::partition::Expired;
@@ -109,6 +110,7 @@ pub(super) struct FetchedPartition {
     pub(super) diverging: Option<(LeaderEpoch, Offset)>,
     pub(super) expired: Option<Expired>,
     pub(super) late_writes_start: Option<Offset>,
+    pub(super) dropped_end: Offset,
 }
 
 impl Fetched {
@@ -174,6 +176,7 @@ fn decode_partition(
         diverging: None,
         expired: None,
         late_writes_start: None,
+        dropped_end: Offset::ZERO,
     };
     reader.tagged(|tag, field| {
         match u16::try_from(tag) {
@@ -186,6 +189,7 @@ fn decode_partition(
             Ok(LogCommand::LATE_WRITES_TAG) => {
                 partition.late_writes_start = Some(Offset(field.i64()?));
             }
+            Ok(dropped_jobs::TAG) => partition.dropped_end = Offset(field.i64()?),
             _ => {}
         }
         Ok(())

@@ -108,6 +108,7 @@ impl Commands {
             leader_start: Offset::NONE,
             expired: None,
             late_writes_start: None,
+            dropped_end: Offset::ZERO,
         });
         self.commands.last_mut().expect("a command was just added")
     }

@@ -104,6 +104,7 @@ impl FollowerMachine {
         command.leader_start = data.log_start;
         command.expired = data.expired;
         command.late_writes_start = data.late_writes_start;
+        command.dropped_end = data.dropped_end;
     }
 
     /// Handles a response that begins with a batch of a later leader epoch than the fetch had. A

@@ -136,6 +136,8 @@ pub struct LogCommand {
     pub expired: Option<Expired>,
     /// The source's `PartitionLog::late_writes_start`, if it lies beyond the first record.
     pub late_writes_start: Option<Offset>,
+    /// The source's [dropped end](ottla_wire::dropped_jobs).
+    pub dropped_end: Offset,
 }
 
 impl LogCommand {

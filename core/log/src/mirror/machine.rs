@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::num::NonZeroU64;
 
 use ottla_metadata::mirror::PartitionProgress;
-use ottla_wire::base::{BrokerId, Tick, TopicPartition};
+use ottla_wire::base::{BrokerId, Offset, Tick, TopicPartition};
 
 use super::partition::{Partition, State};
 use super::{Assignment, MirrorCommand, MirrorOutput, MirrorWrite, SourceBroker, Ticket};
@@ -144,5 +144,6 @@ impl MirrorMachine {
 }
 
 pub(super) fn command(ticket: Ticket, partition: &Partition, write: MirrorWrite) -> MirrorCommand {
-    MirrorCommand { ticket, assignment: partition.assignment.clone(), write, missed: None }
+    let assignment = partition.assignment.clone();
+    MirrorCommand { ticket, assignment, write, missed: None, dropped_end: Offset::ZERO }
 }

@@ -123,7 +123,10 @@ fn fetch(partitions: &[&Partition], max_bytes: i32) -> FetchRequest {
             .with_topic_id(first.assignment.source_topic_id)
             .with_partitions(run.iter().map(requested).collect())
     });
-    FetchRequest::default().with_max_bytes(max_bytes).with_topics(topics.collect())
+    FetchRequest::default()
+        .with_max_bytes(max_bytes)
+        .with_topics(topics.collect())
+        .with_unknown_tagged_fields(ottla_wire::dropped_jobs::ask())
 }
 
 fn list_offsets(mut partitions: Vec<&Partition>) -> ListOffsetsRequest {

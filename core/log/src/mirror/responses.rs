@@ -6,6 +6,7 @@ use kafka_protocol::messages::fetch_response::PartitionData;
 use kafka_protocol::messages::{FetchResponse, ListOffsetsResponse, MetadataResponse};
 use ottla_wire::base::{BrokerId, HashMap, LeaderEpoch, Offset, Tick, TopicId};
 use ottla_wire::codec::reason;
+use ottla_wire::dropped_jobs;
 use ottla_wire::record::{BatchHeader, BatchIter};
 
 use super::batches::{Rejection, find_new, is_same_history};
@@ -177,7 +178,9 @@ impl MirrorMachine {
                 Ok(Step::Append(records)) => {
                     partition.served_in = self.responses;
                     let write = MirrorWrite::Append { from: partition.end(), records };
-                    commands.push(command(ticket, partition, write));
+                    let dropped_end = dropped_jobs::end(&data.unknown_tagged_fields);
+                    commands
+                        .push(MirrorCommand { dropped_end, ..command(ticket, partition, write) });
                 }
                 Ok(Step::RaiseEpoch(epoch)) => {
                     partition.fail(now, format!("the local leader epoch is not above {epoch} yet"));

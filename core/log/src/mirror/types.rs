@@ -58,6 +58,8 @@ pub struct MirrorCommand {
     pub write: MirrorWrite,
     /// The offsets that the write skips, which must be recorded in the metadata first.
     pub missed: Option<std::ops::Range<Offset>>,
+    /// For an append, the source's [dropped end](ottla_wire::dropped_jobs).
+    pub dropped_end: Offset,
 }
 
 /// The result of a [`MirrorCommand`], once the ISR has the whole log.

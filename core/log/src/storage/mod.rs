@@ -39,6 +39,7 @@
 //!     ottla.txn-checksums                   the checksums of the transaction indexes
 //!     ottla.expired                         the tombstones and markers that compaction removed
 //!     ottla.compacted                       how far a former cleanup policy compacted the log
+//!     ottla.dropped                         how far the cleaner has dropped finished jobs
 //!     ottla.moved                           the log directory that this log was moved to
 //!   <topic>-<partition>.<uuid>-future/      a future replica, copied from another log directory
 //! ```

@@ -121,6 +121,12 @@ pub(super) async fn serve(
             response.index = requested.partition;
             response.expired =
                 response.expired.filter(|_| limits.is_repair() || knows_own_tags(&request));
+            if response.dropped_end > Offset::ZERO
+                && !limits.asks_dropped_ends
+                && !knows_own_tags(&request)
+            {
+                response.dropped_end = Offset::ZERO;
+            }
             if response.error == 0
                 && let Some(replica) = preferred
             {
@@ -230,6 +236,7 @@ pub(super) fn partition_response(
             log_start: outcome.log_start,
             diverging: outcome.diverging,
             expired: outcome.expired,
+            dropped_end: outcome.dropped_end,
             aborted: read_committed.then_some(outcome.aborted),
             records: outcome.records,
             ..PartitionResponse::default()

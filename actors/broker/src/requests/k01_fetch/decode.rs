@@ -5,6 +5,7 @@ use ottla_log::partition::{FetchRequestPartition, SessionRequest, TopicRef, dedu
 use ottla_wire::base::fields::{FieldError, Reader};
 use ottla_wire::base::{LeaderEpoch, Offset, TopicName};
 use ottla_wire::codec::{LONGEST_TEXT, MAX_COUNT, WireError};
+use ottla_wire::dropped_jobs;
 
 use super::TOPIC_IDS;
 use super::budget::HEADER_ONLY;
@@ -33,6 +34,7 @@ pub(super) struct Parameters {
     pub(super) max_bytes: i32,
     pub(super) isolation_level: i8,
     pub(super) rack: String,
+    pub(super) asks_dropped_ends: bool,
 }
 
 enum Malformed {
@@ -78,6 +80,7 @@ impl Decoder<'_> {
             max_bytes: reader.i32()?,
             isolation_level: reader.i8()?,
             rack: String::new(),
+            asks_dropped_ends: false,
         };
         let has_session = version >= SESSIONS;
         let (id, epoch) = if has_session { (reader.i32()?, reader.i32()?) } else { (0, -1) };
@@ -90,6 +93,7 @@ impl Decoder<'_> {
             if tag == REPLICA_STATE_TAG && version >= REPLICA_STATE {
                 (parameters.replica_id, parameters.replica_epoch) = (field.i32()?, field.i64()?);
             }
+            parameters.asks_dropped_ends |= tag == u32::from(dropped_jobs::TAG);
             Ok(())
         })?;
         let (uses_topic_ids, privileged) = (version >= TOPIC_IDS, false);

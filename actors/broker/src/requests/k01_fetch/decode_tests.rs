@@ -73,6 +73,7 @@ fn every_field_of_every_version_is_read() {
             max_bytes: 4,
             isolation_level: 1,
             rack: if version >= 11 { "r" } else { "" }.to_owned(),
+            asks_dropped_ends: false,
         };
         assert_eq!(parameters, expected, "version {version}");
         let uses_topic_ids = version >= TOPIC_IDS;

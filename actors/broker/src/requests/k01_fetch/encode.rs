@@ -6,6 +6,7 @@ use ottla_log::partition::{AbortedTxn, TopicRef};
 use ottla_log::storage::{Expired, LogSlice};
 use ottla_wire::base::fields::put_varint;
 use ottla_wire::base::{BrokerId, LeaderEpoch, Offset};
+use ottla_wire::dropped_jobs;
 
 use super::super::Segment;
 use crate::protocol::SHORT_RESPONSE_BYTES;
@@ -37,6 +38,8 @@ pub(super) struct PartitionResponse {
     pub(super) expired: Option<Expired>,
     /// Set only for followers.
     pub(super) late_writes_start: Option<Offset>,
+    /// Set only for replicas, and for clients that ask.
+    pub(super) dropped_end: Offset,
     /// The preferred read replica, which is closer to the consumer.
     pub(super) preferred: Option<BrokerId>,
     /// The aborted transactions among the records; null unless the fetch is `read_committed`.
@@ -177,6 +180,7 @@ impl PartitionResponse {
             self.leader.is_some(),
             self.expired.is_some(),
             self.late_writes_start.is_some(),
+            self.dropped_end > Offset::ZERO,
         ];
         out.varint(present.into_iter().map(usize::from).sum());
         if let Some((epoch, end)) = self.diverging {
@@ -198,6 +202,9 @@ impl PartitionResponse {
         }
         if let Some(start) = self.late_writes_start {
             out.tag(LogCommand::LATE_WRITES_TAG.into(), &start.0.to_be_bytes());
+        }
+        if self.dropped_end > Offset::ZERO {
+            out.tag(dropped_jobs::TAG.into(), &self.dropped_end.0.to_be_bytes());
         }
     }
 }

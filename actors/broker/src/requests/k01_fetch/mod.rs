@@ -87,6 +87,8 @@ struct Limits {
     allows_follower: bool,
     /// Whether the consumer is over its quota, and gets no records.
     is_throttled: bool,
+    /// Whether the consumer asks for [dropped ends](ottla_wire::dropped_jobs).
+    asks_dropped_ends: bool,
 }
 
 impl Limits {
@@ -189,6 +191,7 @@ fn limits(request: &Request, body: &Parameters) -> Limits {
     let max = request.node.settings.fetch_max_bytes.min(body.max_bytes).min(granted).max(0);
     Limits {
         is_throttled,
+        asks_dropped_ends: body.asks_dropped_ends,
         max_wait_ms: positive(body.max_wait_ms).min(longest_ms),
         min_bytes: positive(body.min_bytes.min(max)),
         max_bytes: u32::try_from(max).unwrap_or(0),

@@ -86,6 +86,7 @@ mod tests {
             diverging: None,
             expired: None,
             late_writes_start: None,
+            dropped_end: Offset::ZERO,
             download: None,
         };
         let mut found = vec![Ok(idle.clone()); requested.len()];

@@ -57,6 +57,10 @@ impl Queue {
         pass.map(|pass| self.fixture.finish(pass).unwrap()).is_some()
     }
 
+    fn dropped_end(&self) -> i64 {
+        self.fixture.log.log().dropped_end().0
+    }
+
     fn offsets(&mut self) -> Vec<i64> {
         self.fixture.committed().iter().map(|record| record.offset).collect()
     }
@@ -97,6 +101,7 @@ fn a_pass_drops_only_the_finished_jobs_that_have_expired() {
     let mut queue = Queue::new();
     queue.answer(1, [2..9, 10..14]);
     assert!(!queue.clean(), "the jobs are within the retention");
+    assert_eq!(queue.dropped_end(), 0);
 
     queue.fixture.wait(EIGHT_DAYS_MS);
     queue.fixture.write("customer=young customer=younger");
@@ -107,7 +112,46 @@ fn a_pass_drops_only_the_finished_jobs_that_have_expired() {
     assert!(!queue.clean(), "nothing has changed since the last pass");
 
     queue.fixture.restart(Survival::Written);
-    assert_eq!(queue.offsets(), [1, 9, 12, 13]);
+    assert_eq!((queue.offsets(), queue.dropped_end()), (vec![1, 9, 12, 13], 12));
+}
+
+#[test]
+fn markers_and_aborted_records_stay_until_a_later_job_is_dropped() {
+    let mut queue = Queue::new();
+    queue.fixture.write_transactional(7, "customer=aborted");
+    queue.fixture.end_transaction(7, false);
+    queue.fixture.write("customer=last");
+    queue.fixture.roll();
+    queue.fixture.wait(EIGHT_DAYS_MS);
+    queue.answer(0, [1..11, 12..14]);
+    assert!(queue.clean());
+    assert_eq!(queue.dropped_end(), 11);
+    assert_eq!(queue.fixture.layout(15), "0:1 8:1 12:1 13:1m 14:1");
+    assert_eq!(queue.offsets(), [0, 11, 14]);
+}
+
+#[test]
+fn a_copy_lacks_only_the_jobs_that_were_dropped_before_it_got_them() {
+    let mut queue = Queue::new();
+    let whole = queue.fixture.batches();
+    queue.fixture.wait(EIGHT_DAYS_MS);
+    queue.answer(0, std::iter::once(1..10));
+    assert!(queue.clean());
+    let (mut early, mut late) = (Fixture::new(), Fixture::new());
+    for (_, batch) in whole {
+        early.log.append_as_follower(early.now, &batch).unwrap();
+    }
+    let mut ends = Vec::new();
+    for (_, batch) in queue.fixture.batches() {
+        for copy in [&mut early, &mut late] {
+            copy.log.inherit_dropped_end(Offset(queue.dropped_end()), &batch).unwrap();
+            copy.log.append_as_follower(copy.now, &batch).unwrap();
+        }
+        ends.push(late.log.log().dropped_end().0);
+    }
+    assert_eq!((early.log.log().dropped_end(), ends), (Offset::ZERO, vec![4, 10]));
+    late.restart(Survival::Written);
+    assert_eq!(late.log.log().dropped_end(), Offset(10));
 }
 
 #[test]

@@ -28,15 +28,25 @@ impl Log {
         files: &[DirEntry],
         cleaned: Offset,
     ) -> Result<(), StorageError> {
-        if files.iter().any(|file| file.name == FILE) {
-            let text = match read_text(&*self.env.disk, &self.dir.join(FILE), MAX_FILE) {
-                Err(StorageError::Malformed { .. }) => String::new(),
-                other => other?,
-            };
-            let end = text.strip_prefix("0 ").and_then(|it| it.strip_suffix('\n')?.parse().ok());
-            self.once_compacted_end = end.map_or(Offset::ZERO, Offset);
-        }
+        self.once_compacted_end = self.read_offset_file(files, FILE)?;
         self.raise_compacted_end(cleaned.min(self.active_base_offset()))
+    }
+
+    /// The offset in a file of that format; 0 if it is malformed, or not among `files`.
+    pub(super) fn read_offset_file(
+        &self,
+        files: &[DirEntry],
+        name: &str,
+    ) -> Result<Offset, StorageError> {
+        if !files.iter().any(|file| file.name == name) {
+            return Ok(Offset::ZERO);
+        }
+        let text = match read_text(&*self.env.disk, &self.dir.join(name), MAX_FILE) {
+            Err(StorageError::Malformed { .. }) => String::new(),
+            other => other?,
+        };
+        let end = text.strip_prefix("0 ").and_then(|it| it.strip_suffix('\n')?.parse().ok());
+        Ok(end.map_or(Offset::ZERO, Offset))
     }
 
     /// Records where compaction has ended, if `old` had it and the current policy does not.

@@ -22,6 +22,7 @@ mod close;
 mod cold;
 mod compacted;
 mod corruption_scan;
+mod dropped;
 mod flush;
 mod fsync_mark;
 mod generation;
@@ -158,6 +159,7 @@ pub struct Log {
     holds: hold::Holds,
     /// The offset below which an earlier cleanup policy may have left gaps.
     once_compacted_end: Offset,
+    dropped_end: Offset,
     /// The offsets whose segments are being replaced on another thread.
     replacing: Option<Range<Offset>>,
     direct_reads: Option<Box<cold::DirectReads>>,
@@ -216,6 +218,7 @@ impl Log {
             generation: generation::Generation::default(),
             holds: hold::Holds::default(),
             once_compacted_end: Offset::ZERO,
+            dropped_end: Offset::ZERO,
             replacing: None,
             direct_reads: None,
         }

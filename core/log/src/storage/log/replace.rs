@@ -21,7 +21,8 @@ use std::path::{Path, PathBuf};
 
 use ottla_wire::base::{Offset, Retriable, Tick, TopicPartition, may_block};
 
-use super::{CleanedSegment, Log, SegmentInfo, SegmentSnapshot, leftovers, manifest};
+use super::{CleanedSegment, Log, SegmentInfo, SegmentSnapshot, dropped, leftovers, manifest};
+use crate::storage::dir::write_atomically;
 use crate::storage::error::exists;
 use crate::storage::names::{self, CLEANED, SWAP};
 use crate::storage::segment::Segment;
@@ -56,6 +57,8 @@ impl Retriable for ReplaceError {
 pub struct Replacement {
     /// The tombstones and markers that only the old segments have.
     pub(crate) expired: Expired,
+    /// The offset after the last job that the pass has dropped so far.
+    pub(crate) dropped_end: Offset,
     snapshot: SegmentSnapshot,
     range: Range<Offset>,
     old: Vec<SegmentInfo>,
@@ -122,6 +125,7 @@ impl SegmentSnapshot {
         }
         Ok(Replacement {
             expired: Expired::default(),
+            dropped_end: Offset::ZERO,
             snapshot: self.clone(),
             range,
             old: old.to_vec(),
@@ -147,6 +151,8 @@ impl SegmentSnapshot {
 pub struct ReplaceJob {
     /// What the log lacks after the replacement, unless its file says so already.
     pub(crate) expired: Option<Expired>,
+    /// The log's dropped end after the replacement.
+    dropped_end: Offset,
     replacement: Replacement,
     manifests: manifest::Transition,
     /// The offsets of the producer snapshots that go with the old segments.
@@ -156,6 +162,7 @@ pub struct ReplaceJob {
 /// The outcome of a [`ReplaceJob`], to be passed to its log.
 #[derive(Debug)]
 pub struct Replaced {
+    dropped_end: Offset,
     new: Vec<Segment>,
     pub(crate) producer_snapshots: Vec<Offset>,
     /// The files that were renamed for deletion.
@@ -170,7 +177,8 @@ impl ReplaceJob {
         let deleted = self.replace(dir);
         let load = |it: &CleanedSegment| Segment::on_disk(it.base_offset, it.size, 0, 0);
         let new = self.replacement.new.iter().map(load).collect();
-        Replaced { new, producer_snapshots: self.producer_snapshots, deleted }
+        let Self { dropped_end, producer_snapshots, .. } = self;
+        Replaced { dropped_end, new, producer_snapshots, deleted }
     }
 
     fn replace(&mut self, dir: Option<&LogDir>) -> Result<Vec<PathBuf>, StorageError> {
@@ -183,6 +191,11 @@ impl ReplaceJob {
         }
         if let Some(expired) = self.expired {
             expired.write(snapshot.location().disk, snapshot.dir())?;
+        }
+        if self.replacement.dropped_end > Offset::ZERO {
+            let (path, text) =
+                (snapshot.dir().join(dropped::FILE), dropped::file_content(self.dropped_end));
+            write_atomically(snapshot.location().disk, &path, text.as_bytes())?;
         }
         manifest::write(&snapshot, &self.manifests.during)?;
         self.remove_strays()?;
@@ -322,7 +335,9 @@ impl Log {
             segment.unload();
         }
         self.replacing = Some(range);
-        Ok(ReplaceJob { expired: None, replacement, manifests, producer_snapshots })
+        let dropped_end = self.dropped_end.max(replacement.dropped_end);
+        self.dropped_end = dropped_end;
+        Ok(ReplaceJob { expired: None, dropped_end, replacement, manifests, producer_snapshots })
     }
 
     /// Ends a replacement: the new segments take the place of the old ones, if the job succeeded.
@@ -345,6 +360,9 @@ impl Log {
         self.delete_later(now, deleted);
         // The job has overwritten the lines of any roll since it began.
         self.list_segments(range.start..)?;
+        if self.dropped_end != done.dropped_end {
+            self.write_dropped_end()?;
+        }
         self.validate();
         Ok(())
     }

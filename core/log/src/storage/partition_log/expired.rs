@@ -84,6 +84,7 @@ impl PartitionLog {
 
     /// Takes over what `original`, of which this log is a copy, knows about its gaps.
     pub(crate) fn inherit_compacted_end(&mut self, original: &Self) -> Result<(), StorageError> {
+        self.log.set_dropped_end(original.log.dropped_end())?;
         self.log.raise_compacted_end(original.log.compacted_end())
     }
 

@@ -92,6 +92,21 @@ impl PartitionLog {
         Ok(done)
     }
 
+    /// Prepares to append `records` from a log with this [dropped end](ottla_wire::dropped_jobs).
+    /// This log lacks the same jobs, unless it has copied them before they were dropped.
+    ///
+    /// # Errors
+    /// Fails on a log directory error.
+    pub fn inherit_dropped_end(&mut self, end: Offset, records: &[u8]) -> Result<(), StorageError> {
+        if end <= self.log.log_end_offset() {
+            return Ok(());
+        }
+        let Some(last) = BatchIter::new(records).map_while(Result::ok).last() else {
+            return Ok(());
+        };
+        self.log.set_dropped_end(end.min(last.header.next_offset()).max(self.log.dropped_end()))
+    }
+
     /// Checks that the directory accepts replicated records for this log. Internal topics are still
     /// replicated while client records are rejected, and pending batches are still restored.
     ///

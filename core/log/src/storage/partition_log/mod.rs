@@ -382,6 +382,7 @@ impl PartitionLog {
         self.changed = true;
         let end = self.log.log_end_offset();
         self.late_writes_start = self.late_writes_start.min(end);
+        self.log.limit_dropped_end()?;
         self.log.forget_suspicions(&(Offset::ZERO..Offset(i64::MAX)));
         while let Some(last) = self.snapshots.last().copied().filter(|last| *last > end) {
             self.log.fail_dir_on_io_error(self.log.delete_snapshot(last))?;

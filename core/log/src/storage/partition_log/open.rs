@@ -106,6 +106,7 @@ impl PartitionLog {
         };
         let (mut log, recovery) = Log::open_listed(open, &files, &mut rebuild)?;
         log.load_compacted_end(&files, open.state.first_dirty)?;
+        log.load_dropped_end(&files)?;
         let Rebuild { replay, epochs, scanned_from, checkpointed, contradictions, .. } = rebuild;
         // The checkpoint is written before the batches and synced with them. If it cannot be behind
         // and only the last batch contradicts it, that batch is corrupt.
