@@ -97,7 +97,7 @@ pub enum EngineError {
         partition: TopicPartition,
         /// The first offset that was not read.
         from: Offset,
-        /// The first offset that the partition still has.
+        /// The offset from which the partition still has all records.
         log_start: Offset,
     },
     /// A transaction may or may not be committed. Once a new producer with the same id has started,

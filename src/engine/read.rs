@@ -227,6 +227,16 @@ impl Partition {
         self.list(EARLIEST).await.map(|found| found.map_or(Offset::ZERO, |found| found.offset))
     }
 
+    /// Looks up the [dropped end](ottla_wire::dropped_jobs), after a read or lookup has succeeded.
+    pub(super) async fn dropped_end(&self) -> Result<Offset, EngineError> {
+        let shared = self.topic.shared();
+        let local =
+            || async { Ok(shared.node()?.partitions.dropped_end(&self.topic.at(self.index))) };
+        let Some(router) = shared.router() else { return local().await };
+        let remote = |target| router.dropped_end(target);
+        Box::pin(self.at_leader(router, Duration::ZERO, local, remote)).await
+    }
+
     /// Returns the offset up to which this handle can read: the high watermark or, if it reads only
     /// committed transactions, the last stable offset.
     ///

@@ -3,7 +3,7 @@
 use futures_util::stream::{self, BoxStream, StreamExt, TryStreamExt};
 use ottla_wire::base::Offset;
 
-use super::subscribe::{await_earliest, long_poll, recover};
+use super::subscribe::{Start, await_earliest, long_poll, recover};
 use super::{EngineError, Partition, Record};
 
 impl Partition {
@@ -33,19 +33,23 @@ impl Partition {
     /// # }
     /// ```
     pub fn stream(&self, from: Offset) -> BoxStream<'static, Result<Record, EngineError>> {
-        let read = |(partition, from): (Self, Offset)| async move {
-            let (records, next) = match long_poll(&partition, from).await {
+        let read = |(partition, from, accepted_end): (Self, Offset, Offset)| async move {
+            let (records, next) = match long_poll(&partition, from, accepted_end).await {
                 Ok(read) => (read.records, read.next_offset),
                 Err(error) => recover(&partition, error).await.map(|()| (Vec::new(), from))?,
             };
-            Ok::<_, EngineError>(Some((stream::iter(records).map(Ok), (partition, next))))
+            let state = (partition, next, accepted_end);
+            Ok::<_, EngineError>(Some((stream::iter(records).map(Ok), state)))
         };
         let Self { topic, index } = self.clone();
         let begun = stream::once(async move {
             topic.ensure_exists().await?;
             let partition = topic.pinned().partition(index);
-            let from = if from == Offset::ZERO { await_earliest(&partition).await? } else { from };
-            Ok::<_, EngineError>(stream::try_unfold((partition, from), read))
+            let Start { offset, accepted_end } = match from {
+                Offset::ZERO => await_earliest(&partition).await?,
+                offset => Start { offset, accepted_end: Offset::ZERO },
+            };
+            Ok::<_, EngineError>(stream::try_unfold((partition, offset, accepted_end), read))
         });
         begun.try_flatten().try_flatten().boxed()
     }

@@ -223,22 +223,27 @@ impl Topic {
     ) -> Result<Subscription, EngineError> {
         self.ensure_exists().await?;
         let topic = self.pinned();
-        let mut begin = BTreeMap::new();
+        let (mut begin, mut accepted_ends) = (BTreeMap::new(), BTreeMap::new());
         for index in 0..self.partition_count()? {
             let partition = self.partition(index);
             let offset = match &from {
-                StartAt::Earliest => partition.earliest().await?,
                 StartAt::Latest => partition.latest().await?,
-                StartAt::Offsets(offsets) => match offsets.get(&index) {
-                    Some(offset) => *offset,
-                    None => partition.earliest().await?,
-                },
+                StartAt::Offsets(offsets) if let Some(offset) = offsets.get(&index) => *offset,
+                StartAt::Earliest | StartAt::Offsets(_) => {
+                    let start = partition.earliest().await?;
+                    accepted_ends.insert(index, partition.dropped_end().await?);
+                    start
+                }
             };
             begin.insert(index, offset);
         }
         let positions = Arc::new(Mutex::new(begin));
-        let pump =
-            Pump { topic, subscriber: Arc::new(subscriber), positions: Arc::clone(&positions) };
+        let pump = Pump {
+            topic,
+            subscriber: Arc::new(subscriber),
+            positions: Arc::clone(&positions),
+            accepted_ends,
+        };
         Ok(Subscription { positions, task: tokio::task::spawn_local(pump.run()), end: None })
     }
 }
@@ -283,6 +288,8 @@ struct Pump {
     /// of a `Recipient` raises the capacity of the actor's mailbox.
     subscriber: Arc<Recipient<Delivery>>,
     positions: Positions,
+    /// The dropped ends of the partitions that started at their earliest record.
+    accepted_ends: BTreeMap<i32, Offset>,
 }
 
 impl Pump {
@@ -315,10 +322,11 @@ impl Pump {
         let partition = self.topic.partition(index);
         let subscriber = Arc::clone(&self.subscriber);
         let positions = Arc::clone(&self.positions);
+        let accepted_end = self.accepted_ends.get(&index).copied().unwrap_or_default();
         async move {
             loop {
                 let from = positions.lock().get(&index).copied().unwrap_or(Offset::ZERO);
-                match next(&partition, &subscriber, from).await {
+                match next(&partition, &subscriber, from, accepted_end).await {
                     Ok(to) => {
                         positions.lock().insert(index, to);
                     }
@@ -334,8 +342,9 @@ async fn next(
     partition: &Partition,
     subscriber: &Recipient<Delivery>,
     from: Offset,
+    accepted_end: Offset,
 ) -> Result<Offset, SubscriptionEnd> {
-    let read = match long_poll(partition, from).await {
+    let read = match long_poll(partition, from, accepted_end).await {
         Ok(read) => read,
         Err(error) => {
             recover(partition, error).await.map_err(SubscriptionEnd::Failed)?;
@@ -397,20 +406,45 @@ pub(super) async fn recover(partition: &Partition, error: EngineError) -> Result
     Ok(())
 }
 
-/// Looks up the log start offset, and waits for as long as the partition has no leader.
-pub(super) async fn await_earliest(partition: &Partition) -> Result<Offset, EngineError> {
+/// Where a reader of a partition begins.
+#[derive(Clone, Copy)]
+pub(super) struct Start {
+    pub(super) offset: Offset,
+    /// The jobs that the cleaner has dropped below this offset are no gap.
+    pub(super) accepted_end: Offset,
+}
+
+/// Looks up the earliest record, and waits for as long as the partition has no leader.
+pub(super) async fn await_earliest(partition: &Partition) -> Result<Start, EngineError> {
     loop {
-        match partition.earliest().await {
+        let found = async {
+            let offset = partition.earliest().await?;
+            Ok(Start { offset, accepted_end: partition.dropped_end().await? })
+        };
+        match found.await {
             Err(error) => recover(partition, error).await?,
             found => return found,
         }
     }
 }
 
-/// Waits for records at a position in a [pinned](Topic::pinned) topic.
-pub(super) async fn long_poll(partition: &Partition, from: Offset) -> Result<Read, EngineError> {
+/// Waits for records at a position in a [pinned](Topic::pinned) topic. Fails instead of passing
+/// jobs that the cleaner has dropped, unless they are below `accepted_end`.
+pub(super) async fn long_poll(
+    partition: &Partition,
+    from: Offset,
+    accepted_end: Offset,
+) -> Result<Read, EngineError> {
     if !partition.topic().is_deleted() {
         let read = partition.read_with(from, ReadOptions::wait(LONG_POLL)).await;
+        let skips = |read: &Read| read.next_offset.0.abs_diff(from.0) > read.records.len() as u64;
+        if read.as_ref().is_ok_and(skips)
+            && let log_start = partition.dropped_end().await?
+            && from.max(accepted_end) < log_start
+        {
+            let partition = partition.topic().at(partition.index());
+            return Err(EngineError::RecordsDeleted { partition, from, log_start });
+        }
         if !partition.topic().is_deleted() {
             return read;
         }

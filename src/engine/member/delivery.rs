@@ -14,20 +14,22 @@ use actix::Recipient;
 use futures_util::future::LocalBoxFuture;
 use kafka_protocol::error::ResponseError;
 use kafka_protocol::messages::HeartbeatRequest;
-use ottla_client::consumer::{OffsetAndMetadata, Offsets, Rebalance, RebalanceListener};
+use ottla_client::consumer::{
+    OffsetAndMetadata, Offsets, Rebalance, RebalanceListener, split_accepted_end,
+};
 use ottla_client::machine::assignor::Assignor;
 use ottla_client::{
     ClientError, Consumer, ConsumerConfig, ConsumerError, MembershipConfig, Partitions,
 };
 use ottla_coordinator::group::Request;
 use ottla_metadata::acl::{Operation, Resource};
-use ottla_wire::base::{Offset, TopicName, TopicPartition};
+use ottla_wire::base::{TopicName, TopicPartition};
 use ottla_wire::codec::text;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::JoinSet;
 
 use crate::engine::group::COORDINATOR_TIMEOUT;
-use crate::engine::subscribe::{RETRY_BACKOFF, await_earliest, deliver, long_poll, recover};
+use crate::engine::subscribe::{RETRY_BACKOFF, Start, await_earliest, deliver, long_poll, recover};
 use crate::engine::{Delivery, EngineError, Group, SubscriptionEnd, Topic};
 
 /// The rebalance timeout: how long members may take to finish their work and rejoin.
@@ -231,35 +233,44 @@ impl Member<'_> {
         self.stop_reading.send_replace(false);
         for partition in &partitions {
             let from = committed[&partition.topic].get(&partition.partition);
-            self.start_reader(partition.clone(), from.map(|it| it.offset));
+            let start = from.map(|it| Start {
+                offset: it.offset,
+                accepted_end: split_accepted_end(&it.metadata).0,
+            });
+            self.start_reader(partition.clone(), start);
         }
         assign.send_replace(partitions);
         Ok(())
     }
 
-    fn start_reader(&mut self, key: TopicPartition, committed: Option<Offset>) {
+    fn start_reader(&mut self, key: TopicPartition, committed: Option<Start>) {
         let partition = self.topics[&key.topic].partition(key.partition);
         let (subscriber, uncommitted) = (Rc::clone(&self.subscriber), Rc::clone(&self.uncommitted));
         let mut stop = self.stop_reading.subscribe();
         self.readers.spawn_local(async move {
             // The start is looked up here, so that a partition without a leader delays no other.
-            let mut from = match committed {
-                Some(offset) => offset,
+            let Start { offset: mut from, accepted_end } = match committed {
+                Some(start) => start,
                 None => tokio::select! {
                     biased;
                     _ = stop.wait_for(|it| *it) => return Ok(()),
                     start = await_earliest(&partition) => start.map_err(SubscriptionEnd::Failed)?,
                 },
             };
+            let advance = |offset| {
+                let mut at = OffsetAndMetadata::at(offset);
+                at.accept_dropped_jobs(accepted_end);
+                uncommitted.borrow_mut().insert(key.clone(), at);
+            };
             // Without an offset, the next member could not tell that records were deleted.
             if committed.is_none() {
-                uncommitted.borrow_mut().insert(key.clone(), OffsetAndMetadata::at(from));
+                advance(from);
             }
             loop {
                 let read = tokio::select! {
                     biased;
                     _ = stop.wait_for(|it| *it) => return Ok(()),
-                    read = long_poll(&partition, from) => read,
+                    read = long_poll(&partition, from, accepted_end) => read,
                 };
                 let next = match read {
                     Ok(read) => deliver(&partition, &subscriber, read).await?,
@@ -269,7 +280,7 @@ impl Member<'_> {
                     }
                 };
                 if std::mem::replace(&mut from, next) != next {
-                    uncommitted.borrow_mut().insert(key.clone(), OffsetAndMetadata::at(next));
+                    advance(next);
                 }
             }
         });

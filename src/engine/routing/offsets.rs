@@ -11,6 +11,7 @@ use ottla_log::partition::PartitionError;
 use ottla_log::storage::FoundOffset;
 use ottla_wire::base::{LeaderEpoch, Offset};
 use ottla_wire::codec::text;
+use ottla_wire::dropped_jobs;
 
 use super::{Router, Target, failed_at};
 use crate::engine::EngineError;
@@ -29,6 +30,21 @@ impl Router {
     ) -> Result<Option<FoundOffset>, EngineError> {
         self.call(move |connections| async move {
             list_offset(&connections, &target, timestamp, isolation).await
+        })
+        .await
+    }
+
+    /// Looks up the [dropped end](dropped_jobs).
+    pub(in crate::engine) async fn dropped_end(
+        &self,
+        target: Target,
+    ) -> Result<Offset, EngineError> {
+        self.call(move |connections| async move {
+            let isolation = IsolationLevel::ReadUncommitted;
+            let found = connections.list_offset(target.at_leader(), EARLIEST, isolation).await;
+            let found = found.map_err(failed_at(target.broker()))?;
+            EngineError::check(found.error_code, None).map_err(partition_error)?;
+            Ok(dropped_jobs::end(&found.unknown_tagged_fields))
         })
         .await
     }

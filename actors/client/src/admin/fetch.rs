@@ -4,6 +4,7 @@ use kafka_protocol::error::ResponseError;
 use kafka_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
 use kafka_protocol::messages::{FetchRequest, FetchResponse};
 use ottla_wire::base::{Offset, ProducerId, TopicPartition};
+use ottla_wire::dropped_jobs;
 
 use super::calls::{LeaderCall, by_leader};
 use super::{Admin, text};
@@ -30,6 +31,7 @@ impl Admin {
         let topic = FetchTopic::default().with_topic(text(&partition.topic).into());
         let request = FetchRequest::default()
             .with_isolation_level(isolation.code())
+            .with_unknown_tagged_fields(dropped_jobs::ask())
             .with_topics(vec![topic.with_partitions(vec![asked])]);
         let (name, all) = (partition.clone(), vec![partition.clone()]);
         let read = move |response: FetchResponse| {
@@ -48,6 +50,9 @@ impl Admin {
         let aborted = data.aborted_transactions.iter().flatten();
         let aborted = aborted.map(|it| (Offset(it.first_offset), ProducerId(it.producer_id.0)));
         let bytes = data.records.unwrap_or_default();
-        Ok(FetchedRecords::new(partition.clone(), from, bytes, aborted.collect(), isolation))
+        let mut records =
+            FetchedRecords::new(partition.clone(), from, bytes, aborted.collect(), isolation);
+        records.dropped_end = dropped_jobs::end(&data.unknown_tagged_fields);
+        Ok(records)
     }
 }

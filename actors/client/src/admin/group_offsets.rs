@@ -19,6 +19,7 @@ use ottla_wire::base::{Offset, TopicPartition};
 
 use super::calls::group_by_topic;
 use super::{Admin, Refusal, text};
+use crate::consumer::OffsetAndMetadata;
 use crate::{ClientError, Route};
 
 /// A group's committed offset for a partition.
@@ -87,14 +88,37 @@ impl Admin {
         group: &str,
         offsets: &BTreeMap<TopicPartition, Offset>,
     ) -> Result<Results, ClientError> {
+        self.commit_for(group, offsets, &BTreeMap::new()).await
+    }
+
+    /// Like [`Self::alter_group_offsets`], for an operator's reset: the jobs that the cleaner has
+    /// dropped so far are no gap for the group. The partitions must have leaders.
+    #[doc(hidden)]
+    pub async fn reset_group_offsets(
+        &self,
+        group: &str,
+        offsets: &BTreeMap<TopicPartition, Offset>,
+    ) -> Result<Results, ClientError> {
+        // The commit reports a missing topic or right in Kafka's terms.
+        let ends = self.dropped_ends(offsets.keys().cloned().collect()).await.unwrap_or_default();
+        self.commit_for(group, offsets, &ends).await
+    }
+
+    async fn commit_for(
+        &self,
+        group: &str,
+        offsets: &BTreeMap<TopicPartition, Offset>,
+        accepted_ends: &BTreeMap<TopicPartition, Offset>,
+    ) -> Result<Results, ClientError> {
         let partitions: Vec<TopicPartition> = offsets.keys().cloned().collect();
         let topics = group_by_topic(&partitions).into_iter().map(|(name, partitions)| {
             let partitions = partitions.into_iter().filter_map(|partition| {
-                let offset = offsets.get(partition)?;
+                let mut at = OffsetAndMetadata::at(*offsets.get(partition)?);
+                at.accept_dropped_jobs(accepted_ends.get(partition).copied().unwrap_or_default());
                 let partition = OffsetCommitRequestPartition::default()
                     .with_partition_index(partition.partition)
-                    .with_committed_offset(offset.0)
-                    .with_committed_metadata(Some(StrBytes::default()));
+                    .with_committed_offset(at.offset.0)
+                    .with_committed_metadata(Some(StrBytes::from_string(at.metadata)));
                 Some(partition)
             });
             OffsetCommitRequestTopic::default()

@@ -4,8 +4,10 @@ use std::collections::BTreeMap;
 
 use kafka_protocol::error::ResponseError;
 use kafka_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
+use kafka_protocol::messages::list_offsets_response::ListOffsetsPartitionResponse;
 use kafka_protocol::messages::{ListOffsetsRequest, ListOffsetsResponse};
 use ottla_wire::base::{Offset, TopicPartition};
+use ottla_wire::dropped_jobs;
 
 use super::calls::{Fanned, LeaderCall, by_leader, group_by_topic};
 use super::{Admin, text};
@@ -121,13 +123,35 @@ impl Admin {
             build: move |partitions: &[TopicPartition]| {
                 request(partitions, &specs).with_isolation_level(is_committed.into())
             },
-            read: |response: ListOffsetsResponse| read(&response),
+            read: |response: ListOffsetsResponse| read(&response, listed),
         };
         let partitions: Vec<TopicPartition> = wanted.keys().cloned().collect();
         self.run(move |cluster| {
             Box::pin(async move { Ok(by_leader(&cluster, partitions, call).await) })
         })
         .await
+    }
+
+    /// Looks up the [dropped ends](dropped_jobs) of partitions at their leaders.
+    #[doc(hidden)]
+    pub async fn dropped_ends(
+        &self,
+        partitions: Vec<TopicPartition>,
+    ) -> Result<BTreeMap<TopicPartition, Offset>, ClientError> {
+        let specs = partitions.iter().map(|it| (it.clone(), OffsetSpec::Earliest)).collect();
+        let call = LeaderCall {
+            versions: (1, LATEST),
+            build: move |partitions: &[TopicPartition]| {
+                request(partitions, &specs).with_unknown_tagged_fields(dropped_jobs::ask())
+            },
+            read: |response: ListOffsetsResponse| {
+                read(&response, |found| dropped_jobs::end(&found.unknown_tagged_fields))
+            },
+        };
+        let ends = self.run(move |cluster| {
+            Box::pin(async move { Ok(by_leader(&cluster, partitions, call).await) })
+        });
+        ends.await?.into_iter().map(|(partition, end)| Ok((partition, end?))).collect()
     }
 }
 
@@ -149,22 +173,23 @@ fn request(
     ListOffsetsRequest::default().with_replica_id((-1).into()).with_topics(topics.collect())
 }
 
-fn read(
+fn listed(found: &ListOffsetsPartitionResponse) -> Option<ListedOffset> {
+    (found.offset >= 0).then_some(ListedOffset {
+        offset: Offset(found.offset),
+        timestamp: found.timestamp,
+        leader_epoch: found.leader_epoch,
+    })
+}
+
+fn read<T>(
     response: &ListOffsetsResponse,
-) -> Vec<(TopicPartition, Result<Option<ListedOffset>, ResponseError>)> {
+    value: fn(&ListOffsetsPartitionResponse) -> T,
+) -> Vec<(TopicPartition, Result<T, ResponseError>)> {
     let each = response.topics.iter().flat_map(|topic| {
-        topic.partitions.iter().map(|found| {
+        topic.partitions.iter().map(move |found| {
             let partition = TopicPartition::new(topic.name.as_str(), found.partition_index);
-            let listed = ListedOffset {
-                offset: Offset(found.offset),
-                timestamp: found.timestamp,
-                leader_epoch: found.leader_epoch,
-            };
-            let result = match ResponseError::try_from_code(found.error_code) {
-                Some(error) => Err(error),
-                None => Ok((found.offset >= 0).then_some(listed)),
-            };
-            (partition, result)
+            let error = ResponseError::try_from_code(found.error_code);
+            (partition, error.map_or_else(|| Ok(value(found)), Err))
         })
     });
     each.collect()

@@ -6,6 +6,7 @@ use bytes::Bytes;
 use kafka_protocol::messages::FetchRequest;
 use kafka_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
 use ottla_wire::base::{BrokerId, Offset, TopicPartition};
+use ottla_wire::dropped_jobs;
 
 use super::calls::{Fanned, group_by_topic};
 use super::{Admin, text};
@@ -15,13 +16,16 @@ use crate::{ClientError, Route};
 const MAX_FETCH_VERSION: i16 = 12;
 
 /// The records of one replica, from the requested offset on.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 #[non_exhaustive]
 pub struct ReplicaRecords {
     /// The record batches as stored. The last one may be incomplete.
     pub batches: Bytes,
     /// The replica's high watermark.
     pub high_watermark: Offset,
+    /// The replica's [dropped end](ottla_wire::dropped_jobs).
+    #[doc(hidden)]
+    pub dropped_end: Offset,
 }
 
 impl Admin {
@@ -47,7 +51,9 @@ impl Admin {
             let partitions = partitions.into_iter().map(asked).collect();
             FetchTopic::default().with_topic(text(topic).into()).with_partitions(partitions)
         });
-        let request = FetchRequest::default().with_topics(topics.collect());
+        let request = FetchRequest::default()
+            .with_topics(topics.collect())
+            .with_unknown_tagged_fields(dropped_jobs::ask());
         let response = self
             .request_with(
                 Route::Broker(broker),
@@ -63,6 +69,7 @@ impl Admin {
                 let records = ClientError::check(data.error_code).map(|()| ReplicaRecords {
                     batches: data.records.unwrap_or_default(),
                     high_watermark: Offset(data.high_watermark),
+                    dropped_end: dropped_jobs::end(&data.unknown_tagged_fields),
                 });
                 found.insert(
                     TopicPartition::new(topic.topic.as_str(), data.partition_index),

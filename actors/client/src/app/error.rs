@@ -56,7 +56,7 @@ pub enum Error {
     RecordsDeleted {
         /// The group, or the id of the stream application.
         group: String,
-        /// The offsets from the group's position up to the first that each partition still has.
+        /// The offsets from the group's position up to where each partition is complete again.
         gaps: Vec<(TopicPartition, Range<Offset>)>,
     },
     /// A request failed.
@@ -210,7 +210,8 @@ fn describe_gaps(
         let indexes = Vec::from_iter(of_topic.iter().map(|it| it.0.partition.to_string()));
         write!(f, " --topic {}:{}", of_topic[0].0.topic, indexes.join(","))?;
     }
-    f.write_str(" --to-earliest --execute")
+    // This moves up to the log start, but never back to jobs that the group has processed.
+    f.write_str(" --shift-by 0 --execute")
 }
 
 impl std::error::Error for Error {}

@@ -11,7 +11,7 @@ use ottla_wire::base::{BrokerId, Bug, LeaderEpoch, TopicName, TopicPartition};
 use super::commit::{Committer, Offsets};
 use super::group;
 use super::messages::{Answered, Commit, Completion, RunLookup, StateChanged};
-use super::{ConsumerActor, ConsumerError};
+use super::{ConsumerActor, ConsumerError, split_accepted_end};
 use crate::ClientError;
 use crate::cluster::Cluster;
 use crate::machine::fetcher::{Output, Outputs};
@@ -196,6 +196,11 @@ impl ConsumerActor {
                 // The lookup may have found a new topic id, to which its offsets then belong.
                 state.fetcher.check_topic_ids(&self.cluster.metadata());
                 state.cluster_id = self.cluster.metadata().cluster_id().map(str::to_owned);
+                for (partition, at) in &offsets {
+                    state
+                        .fetcher
+                        .accept_dropped_jobs(partition, split_accepted_end(&at.metadata).0);
+                }
                 let positions = offsets.into_iter().map(|(partition, at)| (partition, at.into()));
                 state.fetcher.on_committed(id, &positions.collect());
             }

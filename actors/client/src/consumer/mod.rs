@@ -29,6 +29,8 @@ use actix::{Actor, Context};
 pub use commit::{OffsetAndMetadata, Offsets};
 pub use config::ConsumerConfig;
 pub use error::ConsumerError;
+#[doc(hidden)]
+pub use gaps::split_accepted_end;
 use group::Group;
 pub use handle::Consumer;
 pub use listener::{Rebalance, RebalanceListener};

@@ -165,5 +165,6 @@ pub(crate) fn list_offsets(
     ListOffsetsRequest::default()
         .with_replica_id((-1).into())
         .with_isolation_level(isolation.code())
+        .with_unknown_tagged_fields(ottla_wire::dropped_jobs::ask())
         .with_topics(topics.collect())
 }

@@ -9,7 +9,7 @@ use std::collections::BTreeSet;
 
 use ottla_wire::base::{Offset, TopicId, TopicPartition};
 
-use super::{OffsetAndMetadata, Offsets};
+use super::{OffsetAndMetadata, Offsets, split_accepted_end};
 use crate::ClientError;
 use crate::cluster::Cluster;
 use crate::machine::Metadata;
@@ -27,10 +27,11 @@ fn is_stale(
     partition: &TopicPartition,
     at: &OffsetAndMetadata,
 ) -> Option<bool> {
-    match at.metadata.strip_prefix(PREFIX).and_then(|ids| ids.rsplit_once('/')) {
+    let (_, committed) = split_accepted_end(&at.metadata);
+    match committed.strip_prefix(PREFIX).and_then(|ids| ids.rsplit_once('/')) {
         Some((cluster_id, _)) if Some(cluster_id) == metadata.cluster_id() => {
             let id = metadata.topic(&partition.topic)?.id;
-            let is_other = !id.is_nil() && at.metadata != tag(cluster_id, id);
+            let is_other = !id.is_nil() && committed != tag(cluster_id, id);
             Some(is_other && !metadata.continues(partition, at.leader_epoch))
         }
         _ => Some(false),

@@ -5,7 +5,7 @@
 
 use std::ops::Range;
 
-use ottla_client::consumer::OffsetAndMetadata;
+use ottla_client::consumer::{OffsetAndMetadata, split_accepted_end};
 use ottla_client::{LeaderEpoch, Offset, TopicPartition};
 use serde::{Deserialize, Serialize};
 
@@ -85,6 +85,9 @@ pub(super) struct Checkpoint {
     /// Whether a promotion loses nothing that the sink has written, because the task has stopped
     /// at `offset`, or reads the mirror itself.
     pub(super) is_settled: bool,
+    /// The jobs that were dropped below this offset are no gap. It precedes the JSON.
+    #[serde(skip)]
+    pub(super) accepted_end: i64,
     /// At most one of each kind.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub(super) warnings: Vec<Warning>,
@@ -93,8 +96,8 @@ pub(super) struct Checkpoint {
 impl Checkpoint {
     /// `None` for the commits of earlier releases and of tools.
     pub(super) fn read(commit: &OffsetAndMetadata) -> Option<Self> {
-        let mut checkpoint: Self =
-            serde_json::from_str(commit.metadata.strip_prefix(PREFIX)?).ok()?;
+        let (_, metadata) = split_accepted_end(&commit.metadata);
+        let mut checkpoint: Self = serde_json::from_str(metadata.strip_prefix(PREFIX)?).ok()?;
         // A mirror or a tool has changed the offset, and kept its metadata.
         if checkpoint.committed != commit.offset.0 {
             checkpoint.committed = commit.offset.0;
@@ -106,12 +109,14 @@ impl Checkpoint {
     }
 
     pub(super) fn to_commit(&self) -> OffsetAndMetadata {
-        OffsetAndMetadata {
+        let mut commit = OffsetAndMetadata {
             offset: Offset(self.committed),
             // The markers after the last record may belong to a later epoch.
             leader_epoch: LeaderEpoch(if self.committed == self.offset { self.epoch } else { -1 }),
             metadata: format!("{PREFIX}{}", serde_json::to_string(self).unwrap_or_default()),
-        }
+        };
+        commit.accept_dropped_jobs(Offset(self.accepted_end));
+        commit
     }
 
     /// When a gap was found that includes all of `offsets`, if one was.

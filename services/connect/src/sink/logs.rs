@@ -22,6 +22,7 @@ pub(super) async fn describe(
     let online = partitions.iter().filter(|it| topics.leader_epoch(it).is_some());
     let wanted = |spec| online.clone().map(|it| (it.clone(), spec)).collect();
     let mut starts = admin.offsets(&wanted(OffsetSpec::Earliest)).await?;
+    let dropped_ends = admin.dropped_ends(online.clone().cloned().collect()).await?;
     let mut logs = BTreeMap::new();
     for (partition, end) in admin.offsets(&wanted(OffsetSpec::Latest)).await? {
         let start = starts.remove(&partition).transpose()?.flatten();
@@ -29,6 +30,7 @@ pub(super) async fn describe(
         let epoch = topics.leader_epoch(&partition).unwrap_or(-1).max(end.leader_epoch);
         let log = Log {
             start: start.offset.0,
+            dropped_end: dropped_ends.get(&partition).map_or(0, |it| it.0),
             end: end.offset.0,
             epoch,
             // The latest offset of a mirrored partition has no epoch.

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::slice;
 
 use futures_util::FutureExt;
-use ottla_client::consumer::Offsets as Commits;
+use ottla_client::consumer::{Offsets as Commits, split_accepted_end};
 use ottla_client::{
     Consumer, ConsumerRecord, LeaderEpoch, Offset, Position, ResetPolicy, TopicPartition,
 };
@@ -73,8 +73,9 @@ impl Positions {
                 Some(mut checkpoint) => {
                     checkpoint.topic_id = topic_id;
                     checkpoint.cluster_id.clone_from(&delivery.ids.cluster_id);
-                    self.is_at_gap |=
-                        logs.get(partition).is_some_and(|it| checkpoint.offset < it.start);
+                    self.is_at_gap |= logs.get(partition).is_some_and(|it| {
+                        it.gap_end(checkpoint.offset, checkpoint.accepted_end).is_some()
+                    });
                     rewind_target(delivery, partition, &mut checkpoint).await?;
                     self.checkpoints.insert(partition.clone(), checkpoint);
                 }
@@ -200,6 +201,7 @@ async fn gather(
     let names = BTreeSet::from_iter(names);
     let evidence = owned.iter().map(|partition| Evidence {
         committed: committed.get(partition).map(|it| it.offset.0),
+        accepted_end: committed.get(partition).map_or(0, |it| split_accepted_end(&it.metadata).0.0),
         checkpoint: checkpoint_of(partition),
         is_of_other_topic: committed.get(partition).and_then(Checkpoint::read).is_some()
             && checkpoint_of(partition).is_none(),
@@ -220,12 +222,13 @@ fn seek(
     partition: &TopicPartition,
     checkpoint: Option<&Checkpoint>,
 ) -> Result<(), ottla_client::ConsumerError> {
-    let Some(&Checkpoint { offset, epoch, .. }) = checkpoint else {
+    let Some(&Checkpoint { offset, epoch, accepted_end, .. }) = checkpoint else {
         consumer.pause(slice::from_ref(partition))?;
         // Without any position, each poll could report that there is none.
         return consumer.seek(partition, Offset::ZERO);
     };
     let position = Position { offset: Offset(offset), epoch: LeaderEpoch(epoch) };
+    consumer.accept_dropped_jobs(partition, Offset(accepted_end));
     consumer.seek_position(partition, position)?;
     consumer.resume(slice::from_ref(partition))
 }
@@ -258,13 +261,18 @@ struct Start<'a> {
 }
 
 impl Start<'_> {
-    /// Returns `None` if the partition must wait, and a checkpoint before the log's start if it
-    /// must stay at a gap.
+    /// Returns `None` if the partition must wait, and a checkpoint before a gap if it must stay
+    /// there.
     async fn find(&self, evidence: Evidence) -> Result<Option<Checkpoint>> {
         let Self { task, partition, log, .. } = *self;
         let mut mismatches = Vec::new();
+        // Unless the sink has yet to read them, the jobs that were dropped so far are no gap.
+        let mut accepted_end = log.dropped_end;
         let mut offset = match evidence.resume(log) {
             Resume::At(offset, mismatch) => {
+                if mismatch.is_some() || !evidence.has_passed(log.dropped_end) {
+                    accepted_end = evidence.accepted_end;
+                }
                 mismatches.extend(mismatch);
                 offset
             }
@@ -288,17 +296,17 @@ impl Start<'_> {
             }
         };
         let acknowledged = task.config.int(ACKNOWLEDGED);
-        if offset < log.start && task.config.get(OFFSET_RESET).is_some() {
-            let next = self.reset(&format!("no longer has offset {offset}")).await?;
-            mismatches.push(Mismatch::Gap(offset, next));
-            offset = next;
-        } else if offset < log.start {
-            let known = evidence.checkpoint.as_ref().and_then(|it| it.gap_time(offset..log.start));
-            match known {
-                Some(time_ms) if time_ms <= acknowledged => offset = log.start,
+        if let Some(end) = log.gap_end(offset, accepted_end) {
+            let known = evidence.checkpoint.as_ref().and_then(|it| it.gap_time(offset..end));
+            if task.config.get(OFFSET_RESET).is_some() {
+                let next = self.reset(&format!("no longer has offset {offset}")).await?;
+                mismatches.push(Mismatch::Gap(offset, next.max(end)));
+                (offset, accepted_end) = (offset.max(next), log.dropped_end);
+            } else if known.is_some_and(|time_ms| time_ms <= acknowledged) {
+                (offset, accepted_end) = (offset.max(log.start), log.dropped_end);
+            } else if known.is_none() {
                 // A restart keeps the time, and so the command that the status has given.
-                Some(_) => {}
-                None => mismatches.push(Mismatch::Gap(offset, log.start)),
+                mismatches.push(Mismatch::Gap(offset, end));
             }
         }
         if evidence.may_repeat(log, offset) || evidence.may_skip(log, offset) {
@@ -309,6 +317,7 @@ impl Start<'_> {
             checkpoint.committed = offset;
         }
         checkpoint.offset = offset;
+        checkpoint.accepted_end = accepted_end;
         checkpoint.epoch = log.epoch;
         checkpoint.stored = evidence.stored;
         checkpoint.is_settled = log.is_mirrored;

@@ -25,6 +25,8 @@ pub(super) struct EpochEnd {
 #[derive(Clone, Debug, Default)]
 pub(super) struct Log {
     pub(super) start: i64,
+    /// The [dropped end](ottla_wire::dropped_jobs).
+    pub(super) dropped_end: i64,
     pub(super) end: i64,
     /// The current leader epoch.
     pub(super) epoch: i32,
@@ -36,6 +38,12 @@ pub(super) struct Log {
 }
 
 impl Log {
+    /// The end of the gap before a sink at `offset`, if there is one.
+    pub(super) fn gap_end(&self, offset: i64, accepted_end: i64) -> Option<i64> {
+        let dropped_end = if self.dropped_end > accepted_end { self.dropped_end } else { 0 };
+        Some(self.start.max(dropped_end)).filter(|end| offset < *end)
+    }
+
     /// The part of `offset` that the log still shares with the leader of an earlier `epoch`.
     fn shared(&self, offset: i64, epoch: i32) -> i64 {
         let end = self.epoch_ends.get(&epoch).filter(|_| epoch < self.epoch);
@@ -47,6 +55,8 @@ impl Log {
 #[derive(Clone, Debug, Default)]
 pub(super) struct Evidence {
     pub(super) committed: Option<i64>,
+    /// The jobs that were dropped below this offset are no gap.
+    pub(super) accepted_end: i64,
     pub(super) checkpoint: Option<Checkpoint>,
     /// Whether `committed` was committed for another topic id, whose log this may not continue.
     pub(super) is_of_other_topic: bool,
@@ -171,7 +181,7 @@ impl Evidence {
     }
 
     /// Whether only markers and aborted records lie between the sink's position and `offset`.
-    fn has_passed(&self, offset: i64) -> bool {
+    pub(super) fn has_passed(&self, offset: i64) -> bool {
         self.committed >= Some(offset)
             && (self.checkpoint.is_none() || self.unconfirmed().is_none())
     }

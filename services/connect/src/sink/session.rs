@@ -155,6 +155,7 @@ impl Session {
         settings.fetching.reset = ResetPolicy::None;
         // Only this protocol allows commits with a retention of their own.
         let consumer = task.client.consumer_with_protocol(settings, GroupProtocol::Classic).await?;
+        consumer.stop_at_gaps();
         let listener = self.reassigned.clone();
         let Task { config, storage, .. } = task.clone();
         let subscribed = match config.get("topics.regex") {

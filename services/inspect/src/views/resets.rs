@@ -111,7 +111,7 @@ impl Viewer {
         {
             return all_accepted(share_offsets::alter(&self.admin, group, &offsets).await??);
         }
-        all_accepted(self.admin.alter_group_offsets(group, &offsets).await?)
+        all_accepted(self.admin.reset_group_offsets(group, &offsets).await?)
     }
 
     async fn reset_scope(

@@ -112,6 +112,7 @@ impl Transaction {
         for (input, (position, metadata)) in slot.inputs.iter().zip(positions) {
             let mut offset = OffsetAndMetadata::at(position);
             offset.metadata = metadata;
+            offset.accept_dropped_jobs(input.accepted_end);
             self.offsets.offsets.insert(input.partition.clone(), offset);
         }
         for OutputBatch { target, partition, batch } in prepared.output {

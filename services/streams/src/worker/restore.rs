@@ -3,6 +3,7 @@
 use std::rc::Rc;
 
 use ottla_client::admin::OffsetSpec;
+use ottla_client::consumer::split_accepted_end;
 use ottla_client::{Client, Consumer, ConsumerError, FetchError};
 use ottla_runtime::{ask, now};
 use ottla_streams_core::task::Input;
@@ -69,11 +70,16 @@ fn look_up(client: &Client, consumer: &Rc<Consumer>, slot: &Slot) -> Lookup<Goal
         };
         partitions.retain(|partition| !committed.contains_key(partition));
         let mut inputs = client.offsets(&partitions, OffsetSpec::Earliest).await?;
+        let mut accepted_ends = client.admin().await?.dropped_ends(partitions).await?;
+        accepted_ends.extend(
+            committed.iter().map(|(at, it)| (at.clone(), split_accepted_end(&it.metadata).0)),
+        );
         let has_commits = !committed.is_empty();
         let metadata = committed.iter().map(|(at, it)| (at.clone(), it.metadata.clone())).collect();
         inputs.extend(committed.into_iter().map(|(partition, it)| (partition, it.offset)));
         Ok(Goal {
             inputs,
+            accepted_ends,
             metadata,
             has_commits,
             changelog_ends: client.offsets(&logs, OffsetSpec::Latest).await?,
@@ -142,6 +148,8 @@ impl Slot {
         for input in &mut self.inputs {
             (input.committed, input.is_paused) = (goal.inputs[&input.partition], true);
             input.fetched = input.committed;
+            input.accepted_end = goal.accepted_ends[&input.partition];
+            consumer.accept_dropped_jobs(&input.partition, input.accepted_end);
             _ = consumer.seek(&input.partition, input.committed);
         }
         if !self.inputs.is_empty() {

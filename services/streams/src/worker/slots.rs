@@ -57,6 +57,8 @@ pub(super) struct InputSlot {
     pub(super) end: Offset,
     /// The records before this were written before the last check for added partitions.
     pub(super) checked: Offset,
+    /// The jobs that were dropped below this offset are no gap.
+    pub(super) accepted_end: Offset,
     /// As in `Counters`.
     pub(super) expired: u64,
     pub(super) is_paused: bool,
@@ -67,6 +69,8 @@ pub(super) struct InputSlot {
 /// Where a task starts.
 pub(super) struct Goal {
     pub(super) inputs: Offsets,
+    /// For each input, the offset below which dropped jobs are no gap.
+    pub(super) accepted_ends: Offsets,
     /// The metadata of the committed offsets.
     pub(super) metadata: BTreeMap<TopicPartition, String>,
     pub(super) has_commits: bool,
@@ -220,6 +224,7 @@ impl Worker {
                     fetched: Offset::NONE,
                     end: Offset::NONE,
                     checked: Offset::NONE,
+                    accepted_end: Offset::ZERO,
                     expired: 0,
                     is_paused: true,
                     wanted_ms: 0,

@@ -137,7 +137,7 @@ pub(crate) async fn commit(
         return Ok(());
     }
     let offsets = offsets.iter().map(|(at, offset)| (at.clone(), Offset(*offset))).collect();
-    let done = admin.alter_group_offsets(group, &offsets).await;
+    let done = admin.reset_group_offsets(group, &offsets).await;
     let done = done.map_err(|error| ActionError::of(&error))?;
     match done.into_iter().find_map(|(_, result)| result.err()) {
         Some(refusal) => Err(ActionError::Failed(exception::refused(&refusal))),

@@ -163,9 +163,9 @@ impl<'a> Session<'a> {
         let (consumer, stop, work) = (self.consumer, self.stop, Rc::clone(&self.work));
         self.start_committer().await?;
         let settings = &self.status.options.settings;
-        let stops_at_gaps = !settings.skips_deleted_records
-            && settings.consumer.fetching.reset != ResetPolicy::None;
-        if stops_at_gaps {
+        let never_resets = settings.consumer.fetching.reset == ResetPolicy::None;
+        let stops_at_gaps = !settings.skips_deleted_records && !never_resets;
+        if stops_at_gaps || never_resets {
             consumer.stop_at_gaps();
         }
         let (listener, mut changes) = mpsc::channel(1);
@@ -316,9 +316,10 @@ impl<'a> Session<'a> {
             self.committer = Some(committer);
             return;
         }
-        offsets
-            .values_mut()
-            .for_each(|at| at.metadata = self.topic_tag.clone().unwrap_or_default());
+        for (partition, at) in &mut offsets {
+            at.metadata = self.topic_tag.clone().unwrap_or_default();
+            at.accept_dropped_jobs(self.consumer.accepted_end(partition));
+        }
         self.last_commit = Some(Instant::now());
         self.work.is_writing.set(!output.is_empty());
         let (status, consumer) = (Arc::clone(self.status), Arc::clone(self.consumer));

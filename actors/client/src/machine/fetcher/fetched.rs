@@ -180,7 +180,13 @@ impl Fetched {
 
 /// The records of one fetch outside a consumer. They are decompressed as they are iterated.
 #[derive(Debug)]
-pub struct FetchedRecords(Fetched, FetcherConfig);
+pub struct FetchedRecords {
+    fetched: Fetched,
+    config: FetcherConfig,
+    /// The log's [dropped end](ottla_wire::dropped_jobs).
+    #[doc(hidden)]
+    pub dropped_end: Offset,
+}
 
 impl FetchedRecords {
     pub(crate) fn new(
@@ -191,23 +197,24 @@ impl FetchedRecords {
         isolation: IsolationLevel,
     ) -> Self {
         let config = FetcherConfig { isolation, ..FetcherConfig::default() };
-        Self(Fetched::new(partition, from, bytes, aborted), config)
+        let fetched = Fetched::new(partition, from, bytes, aborted);
+        Self { fetched, config, dropped_end: Offset::ZERO }
     }
 
     pub(crate) fn check_crcs(&mut self, check: bool) {
-        self.1.check_crcs = check;
+        self.config.check_crcs = check;
     }
 
     /// Decompresses within `limits`.
     #[doc(hidden)]
     pub fn limit_decompression(&mut self, limits: Arc<DecompressionLimits>) {
-        self.0.limits = Some(limits);
+        self.fetched.limits = Some(limits);
     }
 
     /// The offset after all that has been returned or skipped.
     #[must_use]
     pub fn next_offset(&self) -> Offset {
-        self.0.next
+        self.fetched.next
     }
 }
 
@@ -215,7 +222,7 @@ impl Iterator for FetchedRecords {
     type Item = Result<ConsumerRecord, RecordError>;
 
     fn next(&mut self) -> Option<Self::Item> {
-        self.0.next_record(&self.1)
+        self.fetched.next_record(&self.config)
     }
 }
 

@@ -143,7 +143,8 @@ struct Node {
 pub(crate) struct Fetcher {
     config: FetcherConfig,
     pub(crate) limits: Option<Arc<DecompressionLimits>>,
-    /// Whether a reset that would skip deleted records is reported as an error instead.
+    /// Whether a reset that would skip deleted records, and a fetch that would skip dropped jobs,
+    /// is reported as an error instead.
     pub(crate) stops_at_gaps: bool,
     partitions: BTreeMap<TopicPartition, Partition>,
     nodes: BTreeMap<BrokerId, Node>,
@@ -277,6 +278,19 @@ impl Fetcher {
     #[must_use]
     pub(crate) fn position(&self, partition: &TopicPartition) -> Option<Position> {
         self.partitions.get(partition)?.valid_position()
+    }
+
+    /// The offset below which the dropped jobs of a partition are no gap.
+    #[must_use]
+    pub(crate) fn accepted_end(&self, partition: &TopicPartition) -> Offset {
+        self.partitions.get(partition).map_or(Offset::ZERO, |state| state.accepted_end)
+    }
+
+    /// Raises [`Self::accepted_end`].
+    pub(crate) fn accept_dropped_jobs(&mut self, partition: &TopicPartition, end: Offset) {
+        if let Some(state) = self.partitions.get_mut(partition) {
+            state.accepted_end = state.accepted_end.max(end);
+        }
     }
 
     /// The positions of all partitions that have one.
@@ -487,7 +501,7 @@ impl Fetcher {
             partitions.push((name, state.version, offset));
         }
         known.fetching = true;
-        let request = known
+        let mut request = known
             .session
             .request(requests)
             .with_replica_id((-1).into())
@@ -495,6 +509,9 @@ impl Fetcher {
             .with_min_bytes(self.config.min_bytes)
             .with_max_bytes(self.config.max_bytes)
             .with_isolation_level(self.config.isolation.code());
+        if self.stops_at_gaps {
+            request.unknown_tagged_fields = ottla_wire::dropped_jobs::ask();
+        }
         self.in_flight.insert(id, InFlightRequest { node: Some(node), partitions });
         out.push(Output::Fetch { id, node, request, max_version: known.session.max_version() });
     }

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use kafka_protocol::error::ResponseError;
 use kafka_protocol::messages::{ListOffsetsResponse, OffsetForLeaderEpochResponse};
 use ottla_wire::base::{BrokerId, LeaderEpoch, Offset, Tick, TopicName, TopicPartition};
+use ottla_wire::dropped_jobs;
 
 use super::partition::{Origin, Phase, Position, SeekTo};
 use super::{
@@ -84,7 +85,7 @@ impl Fetcher {
         };
         state.reset(phase, version);
         state.start = state.start.map(|_| Offset::ZERO);
-        state.expired_end = Offset::ZERO;
+        (state.expired_end, state.accepted_end) = (Offset::ZERO, Offset::ZERO);
         state.leader_epoch = LeaderEpoch::NONE;
         (state.high_watermark, state.last_stable) = (Offset::NONE, Offset::NONE);
     }
@@ -275,9 +276,7 @@ impl Fetcher {
                 if let Some(Offset(from)) = state.out_of_range {
                     let to = found.offset;
                     if to > from && self.stops_at_gaps {
-                        state.reset(Phase::NoPosition, version);
-                        // A group without an offset here begins again at the new log start.
-                        state.start = None;
+                        state.stop_at_gap(version);
                         let offset = Offset(from);
                         self.errors.push_back(FetchError::OffsetOutOfRange { partition, offset });
                         continue;
@@ -298,6 +297,8 @@ impl Fetcher {
                 state.position.epoch = epoch;
                 state.origin = Origin::Log;
                 state.processed = Some(state.position);
+                // A reader misses nothing that was dropped before it began.
+                state.accepted_end = dropped_jobs::end(&found.unknown_tagged_fields);
             }
         }
         self.back_off(now, missing.keys());

@@ -130,6 +130,8 @@ pub(super) struct Partition {
     pub(super) expired: u64,
     /// The end of the skipped offsets. After a seek back they are skipped again, but count once.
     pub(super) expired_end: Offset,
+    /// The jobs that were dropped below this offset are no gap.
+    pub(super) accepted_end: Offset,
 }
 
 impl Partition {
@@ -158,6 +160,7 @@ impl Partition {
             out_of_range: None,
             expired: 0,
             expired_end: Offset::ZERO,
+            accepted_end: Offset::ZERO,
         }
     }
 
@@ -186,6 +189,13 @@ impl Partition {
         self.processed = Some(position);
         self.next_fetch = position.offset;
         self.leader_epoch = leader;
+    }
+
+    /// Gives up a position whose next records were deleted.
+    pub(super) fn stop_at_gap(&mut self, version: u64) {
+        self.reset(Phase::NoPosition, version);
+        // A group without an offset here begins again at the new log start.
+        self.start = None;
     }
 
     /// Counts the offsets that a reset has skipped, except those that an earlier one counted.

@@ -6,6 +6,7 @@ use kafka_protocol::error::ResponseError;
 use kafka_protocol::messages::FetchResponse;
 use kafka_protocol::messages::fetch_response::PartitionData;
 use ottla_wire::base::{LeaderEpoch, Offset, ProducerId, Tick, TopicName, TopicPartition};
+use ottla_wire::dropped_jobs;
 
 use super::fetched::{Fetched, complete_batches};
 use super::partition::{Origin, Phase, SeekTo};
@@ -79,6 +80,9 @@ impl Fetcher {
             return self.on_fetch_error(now, &partition, from, error, out);
         }
         let Some(state) = self.partitions.get_mut(&partition) else { return };
+        if from.max(state.accepted_end) < dropped_jobs::end(&data.unknown_tagged_fields) {
+            return self.on_dropped_jobs(now, partition, from);
+        }
         state.origin = Origin::Log;
         state.high_watermark = Offset(data.high_watermark);
         state.last_stable = Offset(data.last_stable_offset);
@@ -103,6 +107,17 @@ impl Fetcher {
         let mut fetched = Fetched::new(partition, from, bytes, aborted.collect());
         fetched.limits.clone_from(&self.limits);
         self.fetched.push_back(fetched);
+    }
+
+    /// Reports that jobs from `from` on were dropped, once the records before it are consumed.
+    fn on_dropped_jobs(&mut self, now: Tick, partition: TopicPartition, from: Offset) {
+        let (later, version) = (self.backoff_deadline(now), self.new_version());
+        let Some(state) = self.partitions.get_mut(&partition) else { return };
+        state.not_before = later;
+        if state.buffered == 0 && state.next_fetch == from {
+            state.stop_at_gap(version);
+            self.errors.push_back(FetchError::OffsetOutOfRange { partition, offset: from });
+        }
     }
 
     fn on_fetch_error(

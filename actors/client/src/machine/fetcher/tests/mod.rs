@@ -332,6 +332,32 @@ fn a_fetcher_that_stops_at_gaps_skips_nothing_but_still_moves_back() {
 }
 
 #[test]
+fn dropped_jobs_are_a_gap_only_ahead_of_a_reader_that_began_before_them() {
+    // Begins at offset 2, and then finds records from there on.
+    let first_offset = |end_at_start, end_at_fetch| {
+        let (leaders, mut out) = (metadata(&[(1, 1)]), Outputs::new());
+        let mut fetcher = fetcher(ResetPolicy::Earliest);
+        fetcher.stops_at_gaps = true;
+        fetcher.assign(&set(&[0]), false);
+        let [Output::ListOffsets { id, .. }] = poll(&mut fetcher, 0, &leaders)[..] else {
+            panic!()
+        };
+        let mut listed = offset(0, 0, 2);
+        let fields = &mut listed.topics[0].partitions[0].unknown_tagged_fields;
+        ottla_wire::dropped_jobs::set_end(fields, Offset(end_at_start));
+        fetcher.on_offsets(Tick::at(0), id, &listed, &mut out);
+        let (id, _) = the_fetch(&poll(&mut fetcher, 0, &leaders));
+        let mut found = data(0, 0, Some(records(2, 1)));
+        ottla_wire::dropped_jobs::set_end(&mut found.unknown_tagged_fields, Offset(end_at_fetch));
+        fetcher.on_fetched(Tick::at(0), id, &fetched(0, vec![found]), &mut out);
+        fetcher.take(1).map(|records| records[0].offset)
+    };
+    let gap = Err(FetchError::OffsetOutOfRange { partition: tp(0), offset: Offset(2) });
+    assert_eq!([first_offset(0, 2), first_offset(9, 9)], [Ok(Offset(2)), Ok(Offset(2))]);
+    assert_eq!([first_offset(0, 4), first_offset(9, 10)], [gap.clone(), gap]);
+}
+
+#[test]
 fn an_expired_offset_is_counted_once() {
     let (leaders, recreated) = (metadata_of(1, &[(1, 1)]), metadata_of(2, &[(1, 1)]));
     let expired = |fetcher: &mut Fetcher| fetcher.take_batches(&tp(0), 1).unwrap().unwrap().expired;
