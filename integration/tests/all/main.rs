@@ -51,6 +51,7 @@ mod disaster_recovery;
 mod disk_space;
 mod documents;
 mod downloads;
+mod dropped_jobs;
 mod dynamic_settings;
 mod fail_closed;
 mod faults;

@@ -1,8 +1,9 @@
 //! `kafka-replica-verification`: checks that all replicas of a partition hold the same records.
 //!
 //! Each replica of a compacted topic is cleaned at its own pace, so there only the batches that all
-//! replicas hold in the same stage of cleaning are compared. Of a tiered topic, only the records
-//! that all replicas have on disk are compared.
+//! replicas hold in the same stage of cleaning are compared. The same goes for the batches below a
+//! replica's [dropped end](ottla_wire::dropped_jobs). Of a tiered topic, only the records that all
+//! replicas have on disk are compared.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::Write;
@@ -308,7 +309,7 @@ fn compare(
     let Progress { next, is_compacted, .. } = progress;
     let whole = |batches| BatchIter::new(batches).map_while(Result::ok).peekable();
     let mut logs: Vec<_> = copies.iter().map(|(id, it)| (*id, whole(&it.batches[..]))).collect();
-    let expired_ms = now_ms() - ottla_config::DEFAULT_RETENTION_MS;
+    let dropped_end = copies.iter().map(|(_, it)| it.dropped_end).max().unwrap_or_default();
     let mut differences = 0;
     loop {
         let batches = logs.iter_mut().map(|(id, log)| {
@@ -321,9 +322,8 @@ fn compare(
         // The batch that ends first is missing from the replicas whose next batch ends later.
         let end = batches.iter().map(|(_, batch)| batch.header.next_offset()).min();
         for (other, batch) in &batches {
-            // Each replica drops the expired jobs of a queue at its own pace.
-            let oldest_ms = first.header.max_timestamp.min(batch.header.max_timestamp);
-            let is_cleaned = *is_compacted || (1..expired_ms).contains(&oldest_ms);
+            let base_offset = first.header.base_offset.min(batch.header.base_offset);
+            let is_cleaned = *is_compacted || base_offset < dropped_end;
             if is_cleaned && is_cleaned_differently(first, batch) {
                 continue;
             }
@@ -391,5 +391,47 @@ impl Findings<'_> {
             self.kept.push(text.to_owned());
         }
         Ok(self.out.flush()?)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use ottla_wire::base::LeaderEpoch;
+    use ottla_wire::record::{BatchBuilder, Compression};
+
+    use super::*;
+
+    /// A replica with a record of 1970 at each of `offsets`.
+    fn replica(offsets: &[i64], dropped_end: i64) -> ReplicaRecords {
+        let batch = |offset: &i64| {
+            let mut batch = BatchBuilder::new();
+            batch.push(1_000, None, Some(b"job"), &[]);
+            batch.build(Offset(*offset), LeaderEpoch(0), Compression::None)
+        };
+        let mut records = ReplicaRecords::default();
+        records.batches = Vec::from_iter(offsets.iter().flat_map(batch)).into();
+        records.dropped_end = Offset(dropped_end);
+        records
+    }
+
+    #[test]
+    fn a_replica_may_lack_an_old_batch_only_below_its_dropped_end() {
+        for (dropped_end, is_alike) in [(0, false), (2, false), (3, true)] {
+            let copies = vec![
+                (BrokerId(1), replica(&[0, 1, 2, 3], 0)),
+                (BrokerId(2), replica(&[0, 3], dropped_end)),
+            ];
+            let mut progress = Progress {
+                replicas: Vec::new(),
+                is_compacted: false,
+                next: Offset::ZERO,
+                end: Offset(4),
+                last_error: None,
+            };
+            let mut out = Findings { out: &mut Out::new(), output: Output::Json, kept: Vec::new() };
+            let found = compare(&TopicPartition::new("t", 0), &copies, &mut progress, &mut out);
+            assert_eq!(matches!(found, Ok(0)), is_alike, "{dropped_end}");
+            assert_eq!(progress.next == progress.end, is_alike, "{dropped_end}");
+        }
     }
 }

@@ -1,7 +1,8 @@
 //! Compares what consumers read from one partition in a source and in its copy.
 //!
 //! Each cluster compacts at its own pace. So in a compacted topic, the records that both still have
-//! must be equal, and each key must end with the same committed record.
+//! must be equal, and each key must end with the same committed record. In any other
+//! topic, a side may lack records only below its [dropped end](ottla_wire::dropped_jobs).
 
 use std::hash::{BuildHasher, RandomState};
 use std::ops::Range;
@@ -31,6 +32,8 @@ pub(super) struct Reader<'a> {
     fetched: Option<FetchedRecords>,
     /// Whether the range may end in offsets without a batch.
     may_end_early: bool,
+    /// The highest dropped end that a fetch has reported.
+    dropped_end: Offset,
 }
 
 impl<'a> Reader<'a> {
@@ -40,7 +43,15 @@ impl<'a> Reader<'a> {
         isolation: IsolationLevel,
         range: Range<Offset>,
     ) -> Self {
-        Self { admin, partition, isolation, remaining: range, fetched: None, may_end_early: false }
+        Self {
+            admin,
+            partition,
+            isolation,
+            remaining: range,
+            fetched: None,
+            may_end_early: false,
+            dropped_end: Offset::ZERO,
+        }
     }
 
     pub(super) async fn read(&mut self) -> Result<Option<ConsumerRecord>, Error> {
@@ -66,7 +77,8 @@ impl<'a> Reader<'a> {
                 return Err(Error::Unavailable(format!("no records arrive from offset {from}")));
             }
             let fetch = self.admin.fetch(self.partition, from, FETCH_BYTES, self.isolation);
-            self.fetched = Some(fetch.await?);
+            let fetched = self.fetched.insert(fetch.await?);
+            self.dropped_end = self.dropped_end.max(fetched.dropped_end);
         }
     }
 }
@@ -78,20 +90,10 @@ struct LastOffsets {
     copy: Option<Offset>,
 }
 
-/// What the cleaner may have removed from a topic.
-#[derive(Clone, Copy, Default)]
-pub(super) struct Cleaning {
-    pub(super) is_compacted: bool,
-    /// The timestamp before which the source may have dropped the finished jobs of a queue.
-    pub(super) source_drops_before_ms: Option<i64>,
-    /// The same for the copy, which drops none before its promotion.
-    pub(super) copy_drops_before_ms: Option<i64>,
-}
-
 /// One pass over both sides, at one isolation level.
 #[derive(Default)]
 pub(super) struct Comparison {
-    cleaning: Cleaning,
+    is_compacted: bool,
     /// The number of records that are equal.
     pub(super) equal: u64,
     /// The first difference.
@@ -106,10 +108,10 @@ impl Comparison {
     pub(super) async fn run(
         mut source: Reader<'_>,
         mut copy: Reader<'_>,
-        cleaning: Cleaning,
+        is_compacted: bool,
     ) -> Result<Self, Error> {
-        let mut comparison = Self { cleaning, ..Self::default() };
-        source.may_end_early = cleaning.is_compacted;
+        let mut comparison = Self { is_compacted, ..Self::default() };
+        source.may_end_early = is_compacted;
         let mut next_original = source.read().await?;
         let mut next_copied = copy.read().await?;
         while comparison.difference.is_none() {
@@ -117,7 +119,8 @@ impl Comparison {
             let Some(offset) = lowest else { break };
             let original = next_original.take_if(|it| it.offset == offset);
             let copied = next_copied.take_if(|it| it.offset == offset);
-            comparison.add(original.as_ref(), copied.as_ref());
+            let lacking = if original.is_none() { &source } else { &copy };
+            comparison.add(original.as_ref(), copied.as_ref(), lacking.dropped_end);
             if original.is_some() {
                 next_original = source.read().await?;
             }
@@ -128,21 +131,23 @@ impl Comparison {
         Ok(comparison)
     }
 
-    /// Compares what both sides have at one offset.
-    fn add(&mut self, original: Option<&ConsumerRecord>, copied: Option<&ConsumerRecord>) {
+    /// Compares what both sides have at one offset. `dropped_end` is that of a side without it.
+    fn add(
+        &mut self,
+        original: Option<&ConsumerRecord>,
+        copied: Option<&ConsumerRecord>,
+        dropped_end: Offset,
+    ) {
         let Some(record) = original.or(copied) else { return };
         let offset = record.offset;
-        let Cleaning { is_compacted, source_drops_before_ms, copy_drops_before_ms } = self.cleaning;
-        let drops_before_ms =
-            if original.is_none() { source_drops_before_ms } else { copy_drops_before_ms };
         match (original, copied) {
             (Some(original), Some(copied)) if is_same(original, copied) => self.equal += 1,
             (Some(_), Some(_)) => self.difference = Some(format!("offset {offset} differs")),
-            _ if is_compacted || drops_before_ms.is_some_and(|it| record.timestamp < it) => {}
+            _ if self.is_compacted || offset < dropped_end => {}
             (Some(_), None) => self.difference = Some(format!("the copy lacks offset {offset}")),
             (None, _) => self.difference = Some(format!("the source lacks offset {offset}")),
         }
-        let Some(key) = record.key.as_ref().filter(|_| is_compacted) else { return };
+        let Some(key) = record.key.as_ref().filter(|_| self.is_compacted) else { return };
         let key = self.hasher.hash_one(key);
         if self.keys.len() < MAX_KEYS || self.keys.contains_key(&key) {
             let last = self.keys.entry(key).or_default();
@@ -200,27 +205,29 @@ mod tests {
     }
 
     fn compare(source: &str, copy: &str, is_compacted: bool) -> Comparison {
-        compare_cleaned(source, copy, Cleaning { is_compacted, ..Cleaning::default() })
+        compare_cleaned(source, copy, is_compacted, 0)
     }
 
-    fn compare_cleaned(source: &str, copy: &str, cleaning: Cleaning) -> Comparison {
-        let mut comparison = Comparison { cleaning, ..Comparison::default() };
+    fn compare_cleaned(
+        source: &str,
+        copy: &str,
+        is_compacted: bool,
+        dropped_end: i64,
+    ) -> Comparison {
+        let mut comparison = Comparison { is_compacted, ..Comparison::default() };
         for (offset, (original, copied)) in (0..).zip(source.bytes().zip(copy.bytes())) {
-            comparison.add(record(offset, original).as_ref(), record(offset, copied).as_ref());
+            let (original, copied) = (record(offset, original), record(offset, copied));
+            comparison.add(original.as_ref(), copied.as_ref(), Offset(dropped_end));
         }
         comparison
     }
 
     #[test]
-    fn only_the_side_that_drops_expired_jobs_may_lack_them() {
-        let difference = |source, copy, before_ms| {
-            let cleaning =
-                Cleaning { source_drops_before_ms: Some(before_ms), ..Cleaning::default() };
-            compare_cleaned(source, copy, cleaning).difference
-        };
-        assert_eq!(difference("a c", "abc", 1), None);
-        assert_eq!(difference("a c", "abc", 0).as_deref(), Some("the source lacks offset 1"));
-        assert_eq!(difference("abc", "a c", 1).as_deref(), Some("the copy lacks offset 1"));
+    fn a_side_may_lack_old_records_only_below_its_dropped_end() {
+        let difference = |source, end| compare_cleaned(source, "abc", false, end).difference;
+        assert_eq!(difference("a c", 2), None);
+        assert_eq!(difference("a  ", 2).as_deref(), Some("the source lacks offset 2"));
+        assert_eq!(difference("axc", 2).as_deref(), Some("offset 1 differs"));
     }
 
     #[test]

@@ -7,15 +7,14 @@ use futures_util::{StreamExt, stream};
 use kafka_protocol::error::ResponseError;
 use kafka_protocol::messages::MetadataRequest;
 use ottla_client::IsolationLevel::{self, ReadCommitted, ReadUncommitted};
-use ottla_client::admin::{ConfigSource, OffsetSpec, ResourceKind};
+use ottla_client::admin::{OffsetSpec, ResourceKind};
 use ottla_client::{Admin, ClientError, Route};
-use ottla_config::{DEFAULT_RETENTION_MS, MAX_EXPIRED_BYTES};
 use ottla_metadata::mirror::{Attention, DifferenceKind, MirrorState, MirrorStatus, TopicStatus};
 use ottla_wire::base::{Offset, TopicPartition};
 use serde::Serialize;
 
-use super::compare::{Cleaning, Comparison, Reader};
-use crate::{Error, counted, now_ms};
+use super::compare::{Comparison, Reader};
+use crate::{Error, counted};
 
 const PARTITIONS_AT_ONCE: usize = 4;
 const GROUPS_AT_ONCE: usize = 48;
@@ -50,7 +49,7 @@ pub async fn verify(
     on_partition: &mut dyn FnMut(),
 ) -> Result<Verification, Error> {
     let counts = partition_counts(source, status).await?;
-    let cleaning = cleaning_of([source, copy], &status.topics).await?;
+    let compacted = compacted_topics([source, copy], &status.topics).await?;
     let mut result = Verification::default();
     add_known_differences(status, &mut result);
     let mut pairs = Vec::new();
@@ -65,7 +64,7 @@ pub async fn verify(
             source,
             copy,
             partition: TopicPartition::new(name.as_str(), partition),
-            cleaning: cleaning.get(name).copied().unwrap_or_default(),
+            is_compacted: compacted.contains(name),
             cut_over: cut_over.as_ref().and_then(|it| it.end_offsets.get(index).copied()),
         }));
     }
@@ -135,30 +134,23 @@ async fn partition_counts(
     Ok(topics.filter_map(|it| Some((it.name.as_ref()?.to_string(), it.partitions.len()))).collect())
 }
 
-/// How the cleaner of either side treats each topic.
-async fn cleaning_of(
+/// The topics that either side compacts.
+async fn compacted_topics(
     sides: [&Admin; 2],
     topics: &[TopicStatus],
-) -> Result<BTreeMap<String, Cleaning>, Error> {
+) -> Result<BTreeSet<String>, Error> {
     let names: Vec<String> = topics.iter().map(|it| it.name.clone()).collect();
-    let mut all = BTreeMap::<String, Cleaning>::new();
+    let mut compacted = BTreeSet::new();
     for admin in sides {
         let configs = admin.describe_configs(ResourceKind::Topic, &names, false).await?;
-        for (topic, config) in topics.iter().zip(configs) {
-            let cleaning = all.entry(topic.name.clone()).or_default();
-            for entry in config.into_iter().flatten() {
-                if entry.name == "cleanup.policy" {
-                    cleaning.is_compacted |= entry.value.is_some_and(|it| it.contains("compact"));
-                } else if entry.name == MAX_EXPIRED_BYTES && entry.source == ConfigSource::TOPIC {
-                    // A copy has this override if the retention of its source waits for queues.
-                    let expired_ms = Some(now_ms() - DEFAULT_RETENTION_MS);
-                    cleaning.source_drops_before_ms = expired_ms;
-                    cleaning.copy_drops_before_ms = expired_ms.filter(|_| topic.cut_over.is_some());
-                }
+        for (name, config) in names.iter().zip(configs) {
+            let policy = config.into_iter().flatten().find(|it| it.name == "cleanup.policy");
+            if policy.and_then(|it| it.value).is_some_and(|it| it.contains("compact")) {
+                compacted.insert(name.clone());
             }
         }
     }
-    Ok(all)
+    Ok(compacted)
 }
 
 /// Compares the groups' offsets in the topics that are not promoted. Those of a running group
@@ -200,7 +192,7 @@ struct Pair<'a> {
     source: &'a Admin,
     copy: &'a Admin,
     partition: TopicPartition,
-    cleaning: Cleaning,
+    is_compacted: bool,
     /// The offset at which the copy of a promoted topic ended.
     cut_over: Option<i64>,
 }
@@ -279,7 +271,7 @@ impl Pair<'_> {
     ) -> Result<Comparison, Error> {
         let source = Reader::new(self.source, &self.partition, isolation, range.clone());
         let copy = Reader::new(self.copy, &self.partition, isolation, range);
-        Comparison::run(source, copy, self.cleaning).await
+        Comparison::run(source, copy, self.is_compacted).await
     }
 
     /// The offsets that a consumer can read from one side.
