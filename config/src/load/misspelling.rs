@@ -12,9 +12,7 @@ use crate::table;
 use crate::values::{Layer, Values};
 
 const OWN_PREFIX: &str = "ottla.";
-
-/// No known key is this long, even with a listener's prefix.
-const MAX_KEY_BYTES: usize = 256;
+const LISTENER_PREFIX: &str = "listener.name";
 
 /// Keys of Kafka 0.7, and one of ZooKeeper's client.
 const REAL_KEYS: [&str; 3] = ["brokerid", "hostname", "zookeeper.ssl.ciphersuites"];
@@ -96,34 +94,37 @@ fn likely_key(key: &str) -> Option<String> {
 }
 
 /// Undoes the spelling of a variable or an option.
-fn dotted(key: &str) -> String {
+#[must_use]
+pub fn dotted(key: &str) -> String {
     key.to_lowercase().replace(['_', '-'], ".")
 }
 
-/// The known keys that differ from `key` in case, and in at most one added, missing, replaced or
-/// swapped character. They cannot be listed beforehand, because they may name any listener.
+/// The edits from `key` to `name`, if they are at most `limit`. An edit adds, drops or replaces a
+/// character, or swaps two.
+#[must_use]
+pub fn edits_within(key: &str, name: &str, limit: usize) -> Option<usize> {
+    let is_comparable = key.chars().count().abs_diff(name.chars().count()) <= limit;
+    is_comparable.then(|| strsim::osa_distance(key, name)).filter(|edits| *edits <= limit)
+}
+
+/// The known keys that differ from `key` in case, and in at most one edit.
 fn near_keys(key: &str) -> Vec<String> {
-    let lower = key.to_lowercase();
-    let key = lower.as_bytes();
-    let mut edits = vec![key.to_vec()];
-    for at in (0..=key.len()).filter(|_| key.len() <= MAX_KEY_BYTES) {
-        let (head, tail) = key.split_at(at);
-        let rest = tail.get(1..).unwrap_or_default();
-        edits.push([head, rest].concat());
-        if let [first, second, after @ ..] = tail {
-            edits.push([head, &[*second, *first], after].concat());
-        }
-        for new in (b'a'..=b'z').chain(b'0'..=b'9').chain(*b".") {
-            edits.extend([tail, rest].map(|after| [head, &[new], after].concat()));
+    let key = key.to_lowercase();
+    let near = |rest, limit| {
+        let names = table::definitions().map(|definition| definition.name);
+        names.filter(move |name| edits_within(rest, name, limit).is_some())
+    };
+    let mut found = Vec::from_iter(near(&key, 1).map(str::to_owned));
+    for (head, tail) in key.match_indices('.').take(3).map(|(at, _)| key.split_at(at)) {
+        let Some(edits) = edits_within(head, LISTENER_PREFIX, 1) else { continue };
+        // Any word can be the name of a listener or a mechanism, so an edit there proves nothing.
+        for (end, _) in tail.match_indices('.').skip(1).take(2) {
+            let (names, rest) = tail.split_at(end + 1);
+            found.extend(near(rest, 1 - edits).map(|it| format!("{LISTENER_PREFIX}{names}{it}")));
         }
     }
-    let texts = edits.into_iter().filter_map(|bytes| String::from_utf8(bytes).ok());
-    // Any word can be the name of a listener or a mechanism, so an edit there proves nothing.
-    let is_near = |text: &String| {
-        let prefix = definition_of(text).and_then(|(_, known)| text.strip_suffix(known.name));
-        prefix.is_some_and(|it| lower.contains(it.trim_start_matches("listener.name")))
-    };
-    texts.filter(is_near).collect()
+    found.sort_by_key(|it| *it != key);
+    found
 }
 
 #[cfg(test)]
@@ -166,6 +167,8 @@ mod tests {
             ("listener advertised.listeners=PLAINTEXT://a:1", "mean listeners?"),
             ("listener.name.a_b.ssl.client.aut", "mean listener.name.a_b.ssl.client.auth?"),
             ("listeners.name.a.ssl.client.auth", "mean listener.name.a.ssl.client.auth?"),
+            ("listenername.a.ssl.client.auth", "mean listener.name.a.ssl.client.auth?"),
+            ("listener.name.a.plain.sasl.jas.config", "a.plain.sasl.jaas.config?"),
         ] {
             let refusal = refusal(settings).unwrap_or_default();
             assert!(refusal.contains(advice), "{settings}: {refusal}");
