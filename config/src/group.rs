@@ -78,7 +78,7 @@ impl ShareConfig {
             order_by_key: flag("ottla.share.key.order.enable"),
             max_delayed_records: settings.ottla_share_partition_max_delayed_records,
             dead_letter_topic: dead_letter_topic(overrides).map(str::to_owned),
-            dead_letter_copy: flag("errors.deadletterqueue.copy.record.enable"),
+            dead_letter_copy: copies_to_dead_letters(overrides),
         }
     }
 }
@@ -192,6 +192,13 @@ pub fn dead_letter_topic(group: &Overrides) -> Option<&str> {
     own(group, DEAD_LETTER_TOPIC).filter(|name| !name.is_empty())
 }
 
+/// Whether the dead letters of a group with these overrides have their record's key and value.
+#[must_use]
+pub fn copies_to_dead_letters(group: &Overrides) -> bool {
+    let value = own(group, "errors.deadletterqueue.copy.record.enable");
+    value.is_some_and(|text| text.eq_ignore_ascii_case("true"))
+}
+
 /// The consumer group whose offsets record how far the dead letters of `group` were redriven.
 #[must_use]
 pub fn redrive_group(group: &str) -> String {
@@ -223,11 +230,29 @@ pub fn max_expired_bytes(
     let waits = topic.cleanup_policy.delete
         && topic.retention_ms >= DEFAULT_RETENTION_MS
         && (!overrides.contains_key(RETENTION_MS) || overrides.contains_key(MAX_EXPIRED_BYTES));
-    let limit = || match read(settings, overrides, MAX_EXPIRED_BYTES) {
+    waits.then(|| queue_limit(settings, overrides))
+}
+
+/// The value of [`MAX_EXPIRED_BYTES`], if it limits the whole size of a partition: in a dead-letter
+/// topic that has that key and no retention, as `ensure_dead_letter_topic` of our client asks.
+#[must_use]
+pub fn max_letter_bytes(
+    settings: &Settings,
+    overrides: &Overrides,
+    topic: &TopicConfig,
+) -> Option<u64> {
+    let is_limited = topic.retention_ms < 0
+        && overrides.contains_key(MAX_EXPIRED_BYTES)
+        && accepts_dead_letters(overrides);
+    is_limited.then(|| queue_limit(settings, overrides))
+}
+
+fn queue_limit(settings: &Settings, overrides: &Overrides) -> u64 {
+    let limit = match read(settings, overrides, MAX_EXPIRED_BYTES) {
         AS_ON_BROKER => read(settings, &Overrides::new(), MAX_EXPIRED_BYTES),
         limit => limit,
     };
-    waits.then(|| u64::try_from(limit()).unwrap_or(u64::MAX))
+    u64::try_from(limit).unwrap_or(u64::MAX)
 }
 
 /// Completes `inherited`, values that a topic has inherited and is to get as overrides. Its

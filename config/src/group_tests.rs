@@ -82,3 +82,17 @@ fn an_inherited_default_retention_still_waits_as_an_override() {
     let topic = crate::topic::topic_config(&settings, &copied);
     assert_eq!(max_expired_bytes(&settings, &copied, &topic), Some(500));
 }
+
+#[test]
+fn only_a_dead_letter_topic_that_asks_for_it_is_limited_without_a_retention() {
+    let settings = Settings::defaults();
+    let limit = |topic: &[(&str, &str)]| {
+        let own = topic.iter().map(|(key, value)| (key.to_string(), value.to_string())).collect();
+        max_letter_bytes(&settings, &own, &crate::topic::topic_config(&settings, &own))
+    };
+    let keys = [(DEAD_LETTER_ENABLE, "true"), ("retention.ms", "-1"), (MAX_EXPIRED_BYTES, "-2")];
+    assert_eq!(limit(&keys), Some(4 << 30));
+    for pair in [[0, 1], [0, 2], [1, 2]] {
+        assert_eq!(limit(&pair.map(|index| keys[index])), None);
+    }
+}

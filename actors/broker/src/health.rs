@@ -210,7 +210,7 @@ impl<'a> Findings<'a> {
     /// Warns from half of the limit on, and names the queues that have reached it.
     fn full_queues(&mut self) {
         let partitions = &self.node.partitions;
-        let kept = self.led.iter().filter_map(|led| Some((led, partitions.kept_jobs(&led.0)?)));
+        let kept = self.led.iter().filter_map(|led| Some((led, partitions.waiting_jobs(&led.0)?)));
         let kept = Vec::from_iter(kept.filter(|(_, kept)| kept.bytes > kept.limit / 2));
         let names = |is_full: bool| {
             some_of(kept.iter().filter(|(_, kept)| kept.is_full() == is_full).map(|(led, _)| *led))
@@ -219,15 +219,15 @@ impl<'a> Findings<'a> {
         let advice = format!("{}; or raise {MAX_EXPIRED_BYTES}", KeptJobs::REMEDY);
         if let Some(names) = full {
             let what = format!(
-                "refuses records for {names}: the jobs or dead letters that wait there beyond the \
-                 retention exceed {MAX_EXPIRED_BYTES}"
+                "refuses records for {names}: the jobs or dead letters that it must keep \
+                 exceed {MAX_EXPIRED_BYTES}"
             );
             self.add(Error, ProblemKind::QueueFull, &what, &advice);
         }
         if let Some(names) = nearly_full {
             let what = format!(
-                "will refuse records for {names}: the jobs or dead letters that wait there beyond \
-                 the retention take over half of {MAX_EXPIRED_BYTES}"
+                "will refuse records for {names}: the jobs or dead letters that it must keep \
+                 take over half of {MAX_EXPIRED_BYTES}"
             );
             self.add(Warning, ProblemKind::QueueFull, &what, &advice);
         }

@@ -5,7 +5,7 @@ use ottla_wire::base::{Offset, TopicId, TopicPartition};
 use ottla_wire::record::{BatchBuilder, Compression, EXPECTED_OFFSET_HEADER, Record};
 
 /// The prefix of the headers that describe a dead letter (KIP-1191).
-const PREFIX: &str = "__dlq.errors.";
+pub(crate) const PREFIX: &str = "__dlq.errors.";
 
 /// The size from which a batch takes no further letter, whatever its topic allows.
 const BATCH_BYTES: usize = 1 << 20;

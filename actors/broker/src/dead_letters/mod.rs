@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
-pub(crate) use batch::{DeadLetter, DeadLetterRoute};
+pub(crate) use batch::{DeadLetter, DeadLetterRoute, PREFIX};
 use bytes::Bytes;
 use kafka_protocol::error::ResponseError;
 use kafka_protocol::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig};

@@ -7,11 +7,13 @@
 //! | File | Answers |
 //! |---|---|
 //! | `queues.rs` | Which records are unfinished jobs, or dead letters that nobody has redriven |
+//! | `originals.rs` | Which records such letters name without having a copy of them |
 //! | `log_starts.rs` | Whether the log still has the records behind an old offset |
 //! | `coordinators.rs` | What `queues.rs` asks of group coordinators, here or on another broker |
 
 mod coordinators;
 mod log_starts;
+mod originals;
 mod queues;
 
 use std::sync::Arc;

@@ -3,7 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use futures_util::{StreamExt, stream};
-use ottla_config::{accepts_dead_letters, dead_letter_topic, is_queue, redrive_group};
+use ottla_config::{
+    accepts_dead_letters, copies_to_dead_letters, dead_letter_topic, is_queue, redrive_group,
+};
 use ottla_coordinator::share_state::ShareKey;
 use ottla_log::compaction::Unfinished;
 use ottla_metadata::ResourceType;
@@ -12,6 +14,7 @@ use ottla_wire::base::{Bug, Offset, TopicId, TopicPartition};
 use ottla_wire::codec::reason;
 
 use super::coordinators::Coordinators;
+use super::originals::Originals;
 use crate::group::GroupsHandle;
 use crate::share_state::{Persister, PersisterHost};
 
@@ -25,6 +28,8 @@ pub(crate) struct Readers {
     workers: BTreeMap<TopicId, Vec<String>>,
     /// The groups that write their dead letters to each topic.
     letters: BTreeMap<TopicId, Vec<String>>,
+    /// The groups whose dead letters have no copy of their records.
+    originals: BTreeMap<String, Originals>,
 }
 
 /// Finds what queues wait for. An error is a sentence that names the group.
@@ -68,6 +73,9 @@ impl QueueFinder {
                 let letters =
                     if topics.is_empty() { &mut of_deleted_groups } else { &mut readers.letters };
                 letters.entry(topic.id).or_default().push(group.clone());
+                if !copies_to_dead_letters(&settings) {
+                    readers.originals.insert(group.clone(), Originals::new(group, topic));
+                }
             }
             for topic in topics.into_iter().filter(|_| !Bug::WaitingJobExpires.is_planted()) {
                 readers.workers.entry(topic).or_default().push(group.clone());
@@ -92,6 +100,11 @@ impl QueueFinder {
             let key =
                 ShareKey { group: group.as_str().into(), topic_id, partition: partition.partition };
             all.push(self.unfinished_jobs(&key).await?);
+            // A job is finished only after its letter is written, so this order misses none.
+            if let Some(originals) = readers.originals.get(group) {
+                let named = originals.in_partition(&self.coordinators, topic_id, partition).await;
+                all.push(named.map_err(|error| failed(group, error))?);
+            }
         }
         for group in readers.letters.get(&topic_id).into_iter().flatten() {
             let position = redrive_group(group);

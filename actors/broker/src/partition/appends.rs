@@ -47,7 +47,7 @@ impl Handler<Append> for PartitionActor {
             (Writers::Mirror | Writers::Markers, _) => return msg.reply.send(Err(not_promoted())),
         }
         if msg.origin != AppendOrigin::Coordinator
-            && let Some(kept) = self.cell.kept_jobs().filter(|kept| kept.is_full())
+            && let Some(kept) = self.cell.waiting_jobs().filter(|kept| kept.is_full())
         {
             return msg.reply.send(Err(kept.refusal()));
         }

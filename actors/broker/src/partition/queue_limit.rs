@@ -1,6 +1,7 @@
 //! What the partitions' queues keep beyond the retention, and the limit on that.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use kafka_protocol::error::ResponseError;
 use ottla_config::MAX_EXPIRED_BYTES;
@@ -39,7 +40,7 @@ impl KeptJobs {
     #[cold]
     pub(super) fn refusal(self) -> AppendRejected {
         let message = format!(
-            "the queue is full: {} bytes have waited beyond the retention, and \
+            "the queue is full: it must keep {} bytes of jobs or dead letters, and \
              {MAX_EXPIRED_BYTES} is {}; {}",
             self.bytes,
             self.limit,
@@ -56,12 +57,38 @@ impl PartitionCell {
         let bytes = Some(self.high_watermark.queues.kept_bytes()).filter(|bytes| *bytes > 0)?;
         Some(KeptJobs { bytes, limit: self.spec.load().log.max_expired_bytes? })
     }
+
+    /// What counts against the partition's limit, whoever measures it.
+    #[inline]
+    pub(super) fn waiting_jobs(&self) -> Option<KeptJobs> {
+        self.kept_jobs().or_else(|| {
+            let spec = self.spec.load();
+            let limit = spec.max_waiting_bytes?;
+            let bytes = match spec.log.tiered {
+                Some(_) => &self.tiered_jobs_bytes,
+                None => &self.high_watermark.retained_bytes,
+            };
+            Some(KeptJobs { bytes: bytes.load(Ordering::Relaxed), limit })
+        })
+    }
 }
 
 impl Partitions {
     /// What a hosted partition keeps beyond the retention, if anything.
     pub(crate) fn kept_jobs(&self, partition: &TopicPartition) -> Option<KeptJobs> {
         self.cells.get(partition)?.kept_jobs()
+    }
+
+    /// What counts against the limit of a hosted partition, if it has one.
+    pub(crate) fn waiting_jobs(&self, partition: &TopicPartition) -> Option<KeptJobs> {
+        self.cells.get(partition)?.waiting_jobs()
+    }
+
+    /// Sets the size of the expired jobs that a tiered partition's queues have not finished.
+    pub(crate) fn set_tiered_jobs(&self, partition: &TopicPartition, bytes: u64) {
+        if let Some(cell) = self.cells.get(partition) {
+            cell.tiered_jobs_bytes.store(bytes, Ordering::Relaxed);
+        }
     }
 
     /// The logs that wait for [`QueueHold::answer`], in the order of their names.

@@ -3,12 +3,12 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicI32};
+use std::sync::atomic::{AtomicBool, AtomicI32, AtomicU64};
 
 use arc_swap::ArcSwap;
 use ottla_config::{
     CompressionType, SchemaRules, Settings, TieringConfig, TopicConfig, delays_delivery,
-    is_fsync_enabled, max_expired_bytes,
+    is_fsync_enabled, max_expired_bytes, max_letter_bytes,
 };
 use ottla_log::partition::{IsrProposal, Leadership, PartitionRules, Writers};
 use ottla_log::storage::relocation::FutureLogSpec;
@@ -54,6 +54,9 @@ pub struct PartitionSpec {
     pub records: PartitionLogRules,
     /// The checks against the schema registry.
     pub schemas: Option<SchemaRules>,
+    /// The limit on waiting jobs where the cleaner does not measure them: on the expired ones of a
+    /// tiered partition, or on the whole size of one with dead letters and no retention.
+    pub max_waiting_bytes: Option<u64>,
 }
 
 /// The settings common to all partitions of a topic: built once and shared.
@@ -66,6 +69,7 @@ pub(crate) struct TopicSpec {
     replicated_log: Arc<LogConfig>,
     records: PartitionLogRules,
     schemas: Option<SchemaRules>,
+    max_waiting_bytes: Option<u64>,
 }
 
 impl TopicSpec {
@@ -107,7 +111,9 @@ impl TopicSpec {
             producer_expiration_ms: i64::from(settings.producer_id_expiration_ms),
         };
         let replicated_log = Arc::new(LogConfig { replicated: true, ..log.clone() });
-        Self { topic_id, rules, log: Arc::new(log), replicated_log, records, schemas }
+        let (log, max_waiting_bytes) =
+            (Arc::new(log), max_letter_bytes(settings, overrides, topic));
+        Self { topic_id, rules, log, replicated_log, records, schemas, max_waiting_bytes }
     }
 
     /// What it takes to open the log of one of the topic's partitions.
@@ -135,6 +141,7 @@ impl TopicSpec {
             log: Arc::clone(log),
             records: self.records.clone(),
             schemas: self.schemas,
+            max_waiting_bytes: self.max_waiting_bytes,
         }
     }
 }
@@ -147,7 +154,7 @@ impl PartitionSpec {
         log.tiered = Some(range);
         log.retention_ms = config.local_retention_ms;
         log.retention_bytes = config.local_retention_bytes;
-        log.max_expired_bytes = None;
+        self.max_waiting_bytes = log.max_expired_bytes.take();
         log.restored_ms = None;
         // The brokers' default policy may have changed since the topic's settings were validated.
         log.compact = false;
@@ -246,6 +253,8 @@ pub(super) struct PartitionCell {
     pub(super) tail: Tail,
     pub(super) gate: Arc<WriteGate>,
     pub(super) tier: Arc<TierHandle>,
+    /// The size of the expired, unfinished jobs in both tiers, as of the tier manager's last round.
+    pub(super) tiered_jobs_bytes: AtomicU64,
     /// The leader epoch in which the actor accepts appends; -1 while it accepts none.
     pub(super) writable_epoch: AtomicI32,
     /// The leader's last ISR proposal, until the controller has responded.
@@ -272,6 +281,7 @@ impl PartitionCell {
             tail: Tail::default(),
             gate,
             tier,
+            tiered_jobs_bytes: AtomicU64::new(0),
             writable_epoch: AtomicI32::new(-1),
             isr_proposal: Mutex::default(),
             is_lease_expired,

@@ -156,6 +156,7 @@ pub(crate) fn spec(topic: &str, partition: i32) -> PartitionSpec {
         is_adding: false,
         elr: Vec::new(),
         schemas: None,
+        max_waiting_bytes: None,
         partition: TopicPartition::new(topic, partition),
         topic_id: TopicId::from_u128(77),
         leadership: Leadership {

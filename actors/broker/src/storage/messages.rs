@@ -2,7 +2,7 @@
 //! threads, and from `Storage`, which owns it.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicI32, AtomicI64, Ordering};
+use std::sync::atomic::{AtomicI32, AtomicI64, AtomicU64, Ordering};
 
 use actix::Message;
 use ottla_log::compaction::QueueHold;
@@ -42,6 +42,8 @@ pub(crate) struct HighWatermark {
     pub(crate) holds: Holds,
     /// What the log's queues keep beyond its retention.
     pub(crate) queues: Arc<QueueHold>,
+    /// The size of the log after its last retention check.
+    pub(crate) retained_bytes: AtomicU64,
 }
 
 impl HighWatermark {
@@ -55,6 +57,7 @@ impl HighWatermark {
             leader: AtomicI32::new(-1),
             holds: Holds::none(),
             queues: Arc::default(),
+            retained_bytes: AtomicU64::new(0),
         })
     }
 

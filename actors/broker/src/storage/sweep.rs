@@ -373,6 +373,8 @@ impl Slot {
         let finished_end = self.apply_queue_hold();
         let retained = self.log.apply_retention(now, step_end.unwrap_or(limit));
         let after = self.log.log().log_start_offset();
+        let bytes = self.log.log().size_in_bytes();
+        self.high_watermark.retained_bytes.store(bytes, Ordering::Relaxed);
         if is_disk_full && after > before.max(unsaved) {
             let partition = self.log.log().partition();
             tracing::warn!(%partition, "disk full: retention has not waited for the backup");

@@ -5,9 +5,10 @@ use std::time::Duration;
 
 use actix::prelude::*;
 use futures_util::future::join_all;
-use ottla_bucket::tiering::{Retention, Wait, Waiting, next_range};
+use ottla_bucket::tiering::{Retention, Wait, Waiting, next_range, unfinished_bytes};
 use ottla_bucket::{LogKey, SavedLog};
 use ottla_config::{TieringConfig, delays_delivery, max_expired_bytes, topic_config};
+use ottla_log::compaction::Unfinished;
 use ottla_log::partition::PartitionError;
 use ottla_log::storage::{LocalTier, age_limit};
 use ottla_metadata::{
@@ -213,11 +214,16 @@ async fn review_topic(
                 Some(range) => {
                     let next = |it| next_range(range, &local, saved, it, offloads, now().wall_ms);
                     let ageless = next(Retention { ms: -1, ..retention });
-                    let mut start = next(retention).start;
-                    if waits_for_queues && start > ageless.start {
-                        let at = name(partition);
-                        start = start.min(queues.finished_end(has_delays, topic_id, &at).await);
+                    let (at, expired_end) = (name(partition), next(retention).start);
+                    let unfinished = match waits_for_queues && expired_end > ageless.start {
+                        true => queues.unfinished(has_delays, topic_id, &at).await,
+                        false => Some(Unfinished::starting_at(expired_end)),
+                    };
+                    if let Some(jobs) = &unfinished {
+                        let bytes = unfinished_bytes(ageless, &local, saved, jobs, expired_end);
+                        handles.partitions.set_tiered_jobs(&at, bytes);
                     }
+                    let start = expired_end.min(unfinished.map_or(Offset::ZERO, |it| it.first()));
                     TieredRange { start: ageless.start.max(start), end: ageless.end.max(start) }
                 }
                 None if may_begin && !has_old_copy => TieredRange::empty_at(local.start),
@@ -241,23 +247,20 @@ struct Queues<'a> {
 }
 
 impl Queues<'_> {
-    /// The offset below which no queue waits for a partition's records; 0 while that is unknown.
-    async fn finished_end(
+    /// The offsets of a partition that queues wait for; `None` while that is unknown.
+    async fn unfinished(
         &mut self,
         has_delays: bool,
         topic_id: TopicId,
         partition: &TopicPartition,
-    ) -> Offset {
+    ) -> Option<Unfinished> {
         let readers = &mut self.readers[usize::from(has_delays)];
         if readers.is_none() {
             *readers = Some(self.finder.readers(has_delays).await);
         }
-        let Some(Ok(readers)) = readers else { return Offset::ZERO };
-        match self.finder.unfinished(readers, topic_id, partition).await {
-            Ok(Some(unfinished)) => unfinished.first(),
-            Ok(None) => Offset(i64::MAX),
-            Err(_) => Offset::ZERO,
-        }
+        let Some(Ok(readers)) = readers else { return None };
+        let found = self.finder.unfinished(readers, topic_id, partition).await.ok()?;
+        Some(found.unwrap_or_else(|| Unfinished::starting_at(Offset(i64::MAX))))
     }
 }
 

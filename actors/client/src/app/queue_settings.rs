@@ -6,7 +6,7 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use kafka_protocol::messages::describe_configs_request::DescribeConfigsResource;
 use kafka_protocol::messages::{DescribeConfigsRequest, MetadataRequest};
-use ottla_config::{DEAD_LETTER_ENABLE, DEAD_LETTER_TOPIC};
+use ottla_config::{DEAD_LETTER_ENABLE, DEAD_LETTER_TOPIC, MAX_EXPIRED_BYTES};
 use tokio::time::{sleep, timeout};
 
 use crate::admin::{ConfigChange, ConfigSource, NewTopic, Refusal, ResourceKind};
@@ -110,18 +110,21 @@ impl Client {
     }
 
     /// Creates a topic for dead letters that a client writes, unless it exists. The brokers do not
-    /// know that somebody waits for those, so the topic asks for no age limit.
+    /// know who waits for those, so the topic asks for no age limit, and for the size limit of
+    /// queues instead.
     #[doc(hidden)]
     pub async fn ensure_dead_letter_topic(&self, new: NewTopic) -> Result<(), Error> {
-        let mut unlimited = new.clone();
-        unlimited.configs.insert("retention.ms".to_owned(), "-1".to_owned());
-        match self.ensure_topic(unlimited).await {
-            // A hosted Kafka may limit the retention.
-            Err(Error::Topic { cause, .. }) if !cause.error.is_retriable() => {
-                self.ensure_topic(new).await
+        let all = [("retention.ms", "-1"), (DEAD_LETTER_ENABLE, "true"), (MAX_EXPIRED_BYTES, "-2")];
+        // Kafka refuses the size limit, and a hosted one may also insist on an age limit.
+        for settings in [&all[..], &all[..1]] {
+            let mut asked = new.clone();
+            asked.configs.extend(settings.iter().map(|&(key, it)| (key.into(), it.into())));
+            match self.ensure_topic(asked).await {
+                Err(Error::Topic { cause, .. }) if !cause.error.is_retriable() => {}
+                result => return result,
             }
-            result => result,
         }
+        self.ensure_topic(new).await
     }
 
     /// Creates a topic unless it exists, and turns on its setting `flag`.

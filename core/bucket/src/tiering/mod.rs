@@ -9,6 +9,6 @@ mod tests;
 mod waiting;
 
 pub use cache::ExtentCache;
-pub use range::{Retention, next_range};
+pub use range::{Retention, next_range, unfinished_bytes};
 pub use read::{NotSaved, Selection, extents_in, find_record, select_batches};
 pub use waiting::{Wait, Waiting};

@@ -1,6 +1,7 @@
 //! Moves the tiered range of a partition: its end follows the uploads, and its start applies
 //! `retention.ms` and `retention.bytes` to both tiers together.
 
+use ottla_log::compaction::Unfinished;
 use ottla_log::storage::LocalTier;
 use ottla_metadata::TieredRange;
 use ottla_wire::base::{Bug, Offset};
@@ -18,6 +19,7 @@ pub struct Retention {
 
 /// An extent or a local segment, which retention deletes as a whole.
 struct Unit {
+    base: Offset,
     end: Offset,
     bytes: u64,
     /// `None` if it has no timestamps. It is then deleted with the next one.
@@ -61,6 +63,20 @@ pub fn next_range(
     TieredRange { start, end: range.end.max(start) }
 }
 
+/// Estimates the size of the `unfinished` records below `end`, in both tiers.
+#[must_use]
+pub fn unfinished_bytes(
+    range: TieredRange,
+    local: &LocalTier,
+    saved: Option<&SavedLog>,
+    unfinished: &Unfinished,
+    end: Offset,
+) -> u64 {
+    let units = units(range, local, saved, -1, 0).into_iter().flatten();
+    let below = units.take_while(|it| it.end <= end);
+    below.map(|it| unfinished.share_of(it.base..it.end, it.bytes)).sum()
+}
+
 /// The whole log in offset order; `None` if the part in the bucket is unknown. Records that both
 /// tiers have count once, as local ones (KAFKA-20732).
 fn units(
@@ -79,6 +95,7 @@ fn units(
             let age_ms = now_ms.saturating_sub(extent.max_timestamp);
             let is_expired = retention_ms >= 0 && age_ms > retention_ms;
             Unit {
+                base: extent.base,
                 end: extent.end.min(local_base),
                 bytes: if extent.end <= local_base { extent.batches.length.into() } else { 0 },
                 is_expired: (extent.max_timestamp >= 0).then_some(is_expired),
@@ -88,6 +105,7 @@ fn units(
     let segments = local.segments.iter().enumerate();
     let retained = segments.filter(|(_, it)| it.end_offset > range.start && it.size > 0);
     units.extend(retained.map(|(index, segment)| Unit {
+        base: segment.base_offset,
         end: segment.end_offset,
         bytes: segment.size.into(),
         is_expired: Some(index < local.expired_segments),

@@ -1,5 +1,6 @@
 //! Tests of the tiered range and the extent cache.
 
+use ottla_log::compaction::Unfinished;
 use ottla_log::storage::{LocalTier, SegmentInfo};
 use ottla_metadata::TieredRange;
 use ottla_wire::base::{LeaderEpoch, Offset};
@@ -83,6 +84,14 @@ fn age_deletes_in_offset_order_and_nothing_of_unknown_age() {
     assert_eq!(start(Some(saved(30)), 125), 30);
     assert_eq!(start(Some(saved(10)), 125), 0);
     assert_eq!(start(None, 125), 0);
+}
+
+#[test]
+fn only_the_unfinished_jobs_of_both_tiers_count_against_the_limit_of_a_queue() {
+    let (local, saved) = (local(&[20, 30, 40]), saved(30));
+    let bytes = |jobs| unfinished_bytes(range(0, 30), &local, Some(&saved), &jobs, Offset(30));
+    assert_eq!(bytes(Unfinished::starting_at(Offset(0))), 3 << 20);
+    assert_eq!(bytes(Unfinished::except(Offset(0), [5..20, 20..30])), 1 << 19);
 }
 
 #[test]

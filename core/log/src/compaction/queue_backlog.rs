@@ -8,6 +8,7 @@ use std::sync::Arc;
 use ottla_wire::base::{Offset, Tick};
 
 use super::queue_hold::Jobs;
+use super::unfinished::share;
 use super::{Backlog, Plan, QueueHold};
 use crate::storage::{PartitionLog, SegmentInfo, StorageError};
 
@@ -36,11 +37,7 @@ impl QueueBacklog {
         let Some((jobs, last_pass)) = hold.jobs() else { return Ok(Self::default()) };
         let unfinished = &jobs.unfinished;
         let size = |segment: &SegmentInfo| u64::from(segment.size);
-        let kept = |segment: &SegmentInfo| {
-            let SegmentInfo { base_offset, end_offset, .. } = *segment;
-            let count = unfinished.count(base_offset..end_offset);
-            share(size(segment), count, end_offset.0 - base_offset.0)
-        };
+        let kept = |it: &SegmentInfo| unfinished.share_of(it.base_offset..it.end_offset, size(it));
 
         let mut closed = log.expired_segments(now, log.last_stable_offset(high_watermark))?;
         closed.retain(|segment| segment.end_offset > unfinished.first());
@@ -77,9 +74,4 @@ impl QueueBacklog {
     pub fn plan(self, log: &mut PartitionLog, now: Tick) -> Result<Option<Plan>, StorageError> {
         Ok(Plan::new(log, &self.backlog, now)?.map(|plan| Plan { jobs: self.jobs, ..plan }))
     }
-}
-
-/// `bytes` times `part / whole`, but at most `bytes`.
-fn share(bytes: u64, part: i64, whole: i64) -> u64 {
-    if part >= whole { bytes } else { (bytes as f64 * part as f64 / whole as f64) as u64 }
 }

@@ -53,6 +53,12 @@ impl Unfinished {
         Offset(self.ranges[0].start)
     }
 
+    /// The unfinished share of `bytes`, the size of the records at `offsets`, by their number.
+    #[must_use]
+    pub fn share_of(&self, offsets: Range<Offset>, bytes: u64) -> u64 {
+        share(bytes, self.count(offsets.clone()), offsets.end.0 - offsets.start.0)
+    }
+
     /// How many of `offsets` are unfinished.
     pub(super) fn count(&self, offsets: Range<Offset>) -> i64 {
         let (start, end) = (offsets.start.0, offsets.end.0);
@@ -60,6 +66,11 @@ impl Unfinished {
         let overlapping = self.ranges[first..].iter().take_while(|range| range.start < end);
         overlapping.map(|range| range.end.min(end) - range.start.max(start)).sum()
     }
+}
+
+/// `bytes` times `part / whole`, but at most `bytes`.
+pub(super) fn share(bytes: u64, part: i64, whole: i64) -> u64 {
+    if part >= whole { bytes } else { (bytes as f64 * part as f64 / whole as f64) as u64 }
 }
 
 #[cfg(test)]

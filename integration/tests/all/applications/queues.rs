@@ -190,6 +190,50 @@ async fn a_worker_writes_the_dead_letters_that_its_broker_refuses_to() -> Handle
     Ok(())
 }
 
+#[actix::test]
+async fn full_dead_letters_hold_up_their_writers_and_nothing_is_lost() -> HandlerResult {
+    let engine = Engine::ephemeral()
+        .without_listener()
+        .config("errors.deadletterqueue.topic.name.prefix", "x.")
+        .config("log.initial.task.delay.ms", "0")
+        .config("log.retention.check.interval.ms", "20")
+        .config("ottla.queue.max.expired.bytes", "1");
+    let engine = engine.start().await?;
+    let client = engine.client();
+    let jobs = client.topic::<(), i32>("jobs").create(1).await?;
+    client.configure_queue("w", QueueSettings::new().delivery_limit(2)).await?;
+    let hopeless = async |_: TypedRecord<(), i32>, _: &mut Output| Err(Permanent::error("no"));
+    let start_worker = || jobs.consume("w").queue().for_each(hopeless);
+    start_worker().await?.stop().await?;
+    let letters = client.topic::<(), i32>("dlq.w");
+    let fill = async {
+        while letters.send((), 0).await.is_ok() {
+            sleep(Duration::from_millis(20)).await;
+        }
+    };
+    timeout(LIMIT, fill).await?;
+    jobs.send((), 1).await?;
+
+    let reader =
+        async { jobs.consume("r").dead_letters("dlq.w").for_each(hopeless).await?.stopped().await };
+    assert!(matches!(timeout(LIMIT, reader).await?, Err(Error::Send { .. })));
+    assert!(client.admin().await?.group_offsets("r").await?.values().all(|it| it.0 == 0));
+    // More often than the delivery limit allows.
+    for _ in 0..3 {
+        let worker = start_worker().await?;
+        let is_waiting = || matches!(worker.status().last_error, Some(Error::Send { .. }));
+        timeout(LIMIT, until(is_waiting)).await?;
+        _ = worker.stop().await;
+    }
+    let worker = start_worker().await?;
+    let no_limit = [ConfigChange::Set("ottla.queue.max.expired.bytes".into(), "-1".into())];
+    client.admin().await?.alter_configs(ResourceKind::Topic, "dlq.w", &no_limit).await??;
+    timeout(LIMIT, worker.caught_up()).await??;
+    assert_eq!(read_all(&letters).await?.iter().filter(|it| it.value == 1).count(), 1);
+    engine.stop().await;
+    Ok(())
+}
+
 /// Uses what Kafka lacks, and the engine's view of the groups from every node.
 #[actix::test]
 #[ignore = "gate"]

@@ -80,6 +80,8 @@ fn a_mirror_of_the_previous_release_resumes_after_each_side_is_upgraded() {
     source.feed("produce orders", "second\nthird\n");
     source.succeed(consume);
     copy.wait_for(describe, "orders 0 2 3");
+    // The copied retention is the source's default, and so waits for queues.
+    copy.wait_for("configs --topic orders", "ottla.queue.max.expired.bytes=-2");
     copy.wait_for(SETTINGS, "errors.deadletterqueue.topic.name=dlq.workers");
     copy.wait_for(DRY_RUN, "Nothing prevents the promotion");
     let report = copy.succeed(DRY_RUN);

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
+use kafka_protocol::error::ResponseError;
 use tokio::time::{MissedTickBehavior, interval, timeout};
 
 use super::committer::write;
@@ -16,8 +17,8 @@ use super::window::Admission;
 use super::worker::{Work, Worker, WorkerFactory};
 use crate::task::{StopSignal, catch_panic};
 use crate::{
-    AcknowledgeType, ClientError, ConsumerError, Error, Producer, ShareConsumer, ShareRecord,
-    TaskState,
+    AcknowledgeType, ClientError, ConsumerError, Error, ErrorPolicy, NewRecord, ProduceError,
+    Producer, ShareConsumer, ShareRecord, TaskState,
 };
 
 /// How often the status takes over the assignment and the results of acknowledgements.
@@ -90,13 +91,51 @@ impl Session {
 
     /// Handles a record, writes its output, and only then acknowledges it.
     async fn handle(&self, mut worker: Box<dyn Worker>, record: ShareRecord) -> Box<dyn Worker> {
-        let (mut verdict, output) = worker.deliver(&record).await;
-        if let Err(error) = write(&self.producer, output).await {
-            verdict = AcknowledgeType::Release;
-            self.work.failure.borrow_mut().get_or_insert(error);
+        let (verdict, output) = worker.deliver(&record).await;
+        let is_letter = self.is_dead_letter(&output);
+        let written = match is_letter {
+            true => self.write_dead_letter(output).await,
+            false => write(&self.producer, output).await,
+        };
+        match written {
+            Ok(()) => self.consumer.acknowledge(&record, verdict),
+            Err(error) => {
+                self.work.failure.borrow_mut().get_or_insert(error);
+                // A release could be the record's last. The close returns it without counting.
+                if !is_letter {
+                    self.consumer.acknowledge(&record, AcknowledgeType::Release);
+                }
+            }
         }
-        self.consumer.acknowledge(&record, verdict);
         worker
+    }
+
+    fn is_dead_letter(&self, output: &[NewRecord]) -> bool {
+        let options = &self.work.status.options;
+        let of_queue = options.own_dead_letters.as_ref().map(|it| &it.policy);
+        match (options.policy.as_ref().or(of_queue), output) {
+            (Some(ErrorPolicy::DeadLetter(topic)), [letter]) => letter.topic == *topic,
+            _ => false,
+        }
+    }
+
+    /// Keeps the record locked while the dead-letter topic is full, until the session ends.
+    async fn write_dead_letter(&self, letter: Vec<NewRecord>) -> Result<(), Error> {
+        const FULL: ProduceError = ProduceError::Refused(ResponseError::PolicyViolation);
+        let mut failures = 0_u32;
+        loop {
+            match write(&self.producer, letter.clone()).await {
+                Err(error @ Error::Send { cause: FULL, .. })
+                    if self.work.window.borrow().admission != Admission::None =>
+                {
+                    self.work.status.report(error, "waiting for room in the dead-letter topic");
+                    failures = failures.saturating_add(1);
+                    let pause = self.work.status.options.backoff.delay(failures);
+                    _ = timeout(pause, self.work.changed.notified()).await;
+                }
+                result => return result,
+            }
+        }
     }
 
     /// Ends the session, unless the share consumer recovers on its own and keeps its locks.
