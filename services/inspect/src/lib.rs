@@ -35,6 +35,7 @@ pub mod transactions;
 pub mod uncommitted;
 pub mod users;
 pub mod views;
+pub mod waiting_jobs;
 
 pub use error::Error;
 

@@ -9,7 +9,7 @@ use kafka_protocol::messages::MetadataRequest;
 use kafka_protocol::messages::metadata_request::MetadataRequestTopic;
 use kafka_protocol::messages::metadata_response::MetadataResponseTopic;
 use kafka_protocol::protocol::StrBytes;
-use ottla_client::admin::{NewTopic, Refusal};
+use ottla_client::admin::{self, NewTopic, Refusal};
 use ottla_client::{Admin, Client, QueueSettings, Route};
 use ottla_config::{DEAD_LETTER_TOPIC, Settings, ShareConfig, ShareOffsetReset, spelling};
 use ottla_metadata::acl::{AclFilter, Operation, PatternFilter, ResourceKind};
@@ -70,7 +70,7 @@ impl NewQueue {
         let mut settings =
             BTreeMap::from(DEFAULTS.map(|(key, value)| (key.to_owned(), value.to_owned())));
         settings.insert(DEAD_LETTER_TOPIC.to_owned(), format!("dlq.{}", self.group));
-        settings.extend(own_settings(&admin, &self.group).await?);
+        settings.extend(own_settings(&admin, admin::ResourceKind::Group, &self.group).await?);
         settings.extend(spelling::setting_values(self.settings));
         if settings.get(DEAD_LETTER_TOPIC) == Some(&topic) {
             return Err(Error::Invalid(format!("{topic} cannot be its own dead-letter topic")));

@@ -74,14 +74,16 @@ pub async fn dead_letter_topic(admin: &Admin, group: &str) -> Result<Option<Stri
     setting(admin, ResourceKind::Group, group, DEAD_LETTER_TOPIC).await
 }
 
-/// The settings that a group overrides.
+/// The settings that a group or a topic overrides.
 pub(crate) async fn own_settings(
     admin: &Admin,
-    group: &str,
+    kind: ResourceKind,
+    name: &str,
 ) -> Result<BTreeMap<String, String>, Error> {
-    let mut all = admin.describe_configs(ResourceKind::Group, &[group.to_owned()], false).await?;
+    let mut all = admin.describe_configs(kind, &[name.to_owned()], false).await?;
     let entries = all.pop().transpose()?.into_iter().flatten();
-    let own = entries.filter(|entry| entry.source == ConfigSource::GROUP);
+    let own =
+        entries.filter(|entry| matches!(entry.source, ConfigSource::GROUP | ConfigSource::TOPIC));
     Ok(own.filter_map(|entry| Some((entry.name, entry.value?))).collect())
 }
 
@@ -93,7 +95,7 @@ pub async fn awaits_first_worker(admin: &Admin, group: &str) -> Result<bool, Cli
     if !described.iter().all(|(_, found)| groups::is_absent(found)) {
         return Ok(false);
     }
-    let settings = own_settings(admin, group).await.unwrap_or_default();
+    let settings = own_settings(admin, ResourceKind::Group, group).await.unwrap_or_default();
     Ok(settings.keys().any(|key| PREFIXES.iter().any(|prefix| key.starts_with(prefix))))
 }
 

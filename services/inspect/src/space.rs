@@ -11,7 +11,7 @@ use ottla_wire::base::{Offset, TopicPartition};
 use tokio::time::timeout;
 
 use crate::uncommitted::UncommittedTails;
-use crate::{Error, problems};
+use crate::{Error, problems, waiting_jobs};
 
 /// The name of the obstacle to a trim that would delete records on a full disk in vain.
 pub const FREES_NOTHING: &str = "frees-nothing";
@@ -46,12 +46,14 @@ struct HelpfulTrim {
 /// stands for the high watermark.
 ///
 /// # Errors
-/// That of [`TrimSpace::check`], unless another of the topics frees space on a full disk.
+/// That of [`waiting_jobs::check`], or that of [`TrimSpace::check`], unless another of the topics
+/// frees space on a full disk.
 pub async fn check_trim(
     admin: &Admin,
     before: &BTreeMap<TopicPartition, Offset>,
     ignored: &[&str],
 ) -> Result<(), Error> {
+    waiting_jobs::check(admin, before, ignored).await?;
     let mut by_topic = BTreeMap::<&str, BTreeMap<_, _>>::new();
     for (at, offset) in before {
         by_topic.entry(&at.topic).or_default().insert(at.partition, *offset);

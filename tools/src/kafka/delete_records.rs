@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use ottla_inspect::space::{FREES_NOTHING, check_trim};
+use ottla_inspect::waiting_jobs::WAITING_JOBS;
 use ottla_wire::base::{Offset, TopicPartition};
 use serde_json::{Map, Value, json};
 
@@ -34,7 +35,7 @@ fn spec() -> Spec {
              {\"topic\": \"orders\", \"partition\": 0, \"offset\": 500}]}",
         )
         .required()
-        .ignore(&[FREES_NOTHING])
+        .ignore(&[FREES_NOTHING, WAITING_JOBS])
         .command_config()
         .output()
 }

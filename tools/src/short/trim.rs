@@ -10,6 +10,7 @@ use ottla_config::spelling::time_ms;
 use ottla_inspect::Error;
 use ottla_inspect::space::{FREES_NOTHING, TrimSpace};
 use ottla_inspect::uncommitted::UncommittedTails;
+use ottla_inspect::waiting_jobs::{self, WAITING_JOBS};
 use ottla_wire::base::{Offset, TopicPartition};
 use serde_json::{Value, json};
 
@@ -46,7 +47,7 @@ fn spec() -> Spec {
         )
         .value("partition", Kind::Integer, "number", "Only in this partition. Default: all.")
         .flag("dry-run", "Only count the records and the bytes that would be freed.")
-        .ignore(&[FREES_NOTHING])
+        .ignore(&[FREES_NOTHING, WAITING_JOBS])
         .bootstrap()
         .command_config()
         .output()
@@ -76,6 +77,9 @@ fn run(given: &ParsedArgs, out: &mut Out) -> Result<(), Stop> {
             counted(usize::try_from(count).unwrap_or(0), "record"),
             counted(partitions.len(), "partition")
         );
+        let before = plan.iter().filter(|(_, (from, to))| from < to);
+        let before = before.map(|(at, (_, to))| (at.clone(), Offset(*to))).collect();
+        waiting_jobs::check(&admin, &before, &given.values("ignore")).await?;
         let starts = plan.iter().map(|(at, (_, to))| (at.partition, Offset(*to))).collect();
         let space = TrimSpace::measure(&admin, topic, &starts).await;
         match space.as_ref().map(|it| it.check(topic, &tails, &given.values("ignore"))) {
@@ -87,7 +91,7 @@ fn run(given: &ParsedArgs, out: &mut Out) -> Result<(), Stop> {
             if count > 0 {
                 given.confirm(&format!("Delete {what}"))?;
             }
-            delete(&admin, topic, &plan).await?;
+            delete(&admin, topic, &before).await?;
         } else if count > 0 && forbids_deletion(&admin, topic).await {
             return Err(policy_refusal(topic));
         }
@@ -147,10 +151,12 @@ fn policy_refusal(topic: &str) -> Stop {
     ))
 }
 
-async fn delete(admin: &Admin, topic: &str, plan: &Plan) -> Result<(), Stop> {
-    let before = plan.iter().filter(|(_, (from, to))| from < to);
-    let before: BTreeMap<_, _> = before.map(|(at, (_, to))| (at.clone(), Offset(*to))).collect();
-    for (at, result) in admin.delete_records_of(&before).await? {
+async fn delete(
+    admin: &Admin,
+    topic: &str,
+    before: &BTreeMap<TopicPartition, Offset>,
+) -> Result<(), Stop> {
+    for (at, result) in admin.delete_records_of(before).await? {
         result.map_err(|error| match error {
             ClientError::Refused(ResponseError::PolicyViolation) => policy_refusal(topic),
             error => Stop::error(format!("{at}: {error}")),

@@ -3,11 +3,12 @@
 use std::time::Duration;
 
 use ottla_integration::raw::now_ms;
-use ottla_integration::{OttlaOptions, RawClient, wait_for};
+use ottla_integration::{OttlaCluster, OttlaOptions, RawClient, wait_for};
 use ottla_wire::base::{LeaderEpoch, Offset};
 use ottla_wire::record::{BatchBuilder, Compression, DELIVER_AT_HEADER};
 
 use super::fixture::{Fixture, text};
+use crate::cluster_faults::{command_output, wait_for_line};
 
 const LIMIT: Duration = Duration::from_secs(60);
 const DAY_MS: i64 = 86_400_000;
@@ -15,28 +16,38 @@ const WORK: &str = "console-share-consumer --topic jobs --group workers --timeou
 
 /// A broker that checks its retention at once and often, with the queue `jobs`.
 fn with_queue() -> Fixture {
-    let options = OttlaOptions::default()
-        .set("offsets.topic.num.partitions", 1)
-        .set("share.coordinator.state.topic.num.partitions", 1)
-        .set("log.initial.task.delay.ms", 0)
-        .set("log.retention.check.interval.ms", 100)
-        .set("log.cleaner.backoff.ms", 100);
-    let fixture = Fixture::with(options);
+    let fixture = Fixture::with(brisk());
     fixture.out("queues create jobs --group workers", "");
     fixture
 }
 
+fn brisk() -> OttlaOptions {
+    OttlaOptions::default()
+        .set("transaction.state.log.num.partitions", 1)
+        .set("offsets.topic.num.partitions", 1)
+        .set("share.coordinator.state.topic.num.partitions", 1)
+        .set("log.initial.task.delay.ms", 0)
+        .set("log.retention.check.interval.ms", 100)
+        .set("log.cleaner.backoff.ms", 100)
+}
+
 /// Writes one batch of records that are eight days old, each with its `ottla.deliver.at` if any.
 fn write_expired(fixture: &Fixture, topic: &str, records: &[(&str, Option<String>)]) {
+    write_expired_at(fixture.broker.port(), topic, records);
+}
+
+fn write_expired_at(port: u16, topic: &str, records: &[(&str, Option<String>)]) {
     let mut batch = BatchBuilder::new();
     for (value, due) in records {
         let header = due.as_ref().map(|due| (DELIVER_AT_HEADER, Some(due.as_bytes())));
         batch.push(now_ms() - 8 * DAY_MS, None, Some(value.as_bytes()), header.as_slice());
     }
     let batch = batch.build(Offset::ZERO, LeaderEpoch::NONE, Compression::Lz4);
-    let mut client = RawClient::connect(fixture.broker.port()).expect("a connection");
-    client.send_batch(topic, 0, -1, batch).expect("the batch is sent");
-    assert_eq!(client.produced().expect("a response").error, 0);
+    let mut client = RawClient::connect(port).expect("a connection");
+    wait_for("a leader", LIMIT, || {
+        client.send_batch(topic, 0, -1, batch.clone()).expect("the batch is sent");
+        (client.produced().expect("a response").error == 0).then_some(())
+    });
 }
 
 fn in_days(days: i64) -> Option<String> {
@@ -91,7 +102,11 @@ fn doctor_warns_before_a_queue_refuses_jobs_and_workers_make_room_again() {
     let fixture = with_queue();
     write_expired(&fixture, "jobs", &[("waiting", None)]);
     let segment = fixture.broker.data_dir().join(format!("jobs-0/{:020}.log", 0));
-    let size = std::fs::metadata(segment).expect("a segment").len();
+    fill_and_drain(&fixture, std::fs::metadata(segment).expect("a segment").len());
+}
+
+/// Lowers the limit of a queue whose one expired job takes `size` bytes, and then runs that job.
+fn fill_and_drain(fixture: &Fixture, size: u64) {
     let await_finding = |limit: u64, finding: &str| {
         let setting = format!("ottla.queue.max.expired.bytes={limit}");
         fixture.out(&format!("configs --alter --topic jobs --add-config {setting}"), "");
@@ -106,4 +121,103 @@ fn doctor_warns_before_a_queue_refuses_jobs_and_workers_make_room_again() {
 
     assert_eq!(fixture.out(&format!("{WORK} --max-messages 1"), ""), "waiting\n");
     wait_for("room", LIMIT, || fixture.run("produce jobs", "new\n").status.success().then_some(()));
+}
+
+#[test]
+#[ignore = "gate"]
+fn a_tiered_queue_keeps_its_expired_jobs_in_the_bucket_up_to_its_limit() {
+    let bucket = tempfile::tempdir().expect("a directory");
+    let options = brisk()
+        .set("ottla.remote.url", format!("file://{}", bucket.path().display()))
+        .set("remote.log.manager.task.interval.ms", 100);
+    let fixture = Fixture::with(options);
+    let tiered = "--config remote.storage.enable=true --config local.retention.ms=1";
+    for topic in ["jobs", "events"] {
+        fixture.out(&format!("topics create {topic} {tiered}"), "");
+    }
+    fixture.out("queues create jobs --group workers", "");
+    write_expired(&fixture, "jobs", &[("waiting", None)]);
+    let segment = fixture.broker.data_dir().join(format!("jobs-0/{:020}.log", 0));
+    wait_for("the job to leave the disk", LIMIT, || (!segment.exists()).then_some(()));
+    write_expired(&fixture, "events", &[("unwanted", None)]);
+    wait_for_records(&fixture, "events", "");
+
+    assert_eq!(fixture.out("consume jobs --to-end", ""), "waiting\n");
+    let mut batch = BatchBuilder::new();
+    batch.push(now_ms(), None, Some(b"waiting"), &[]);
+    fill_and_drain(&fixture, batch.into_bytes(Compression::Lz4).len() as u64);
+    wait_for_records(&fixture, "jobs", "new\n");
+}
+
+#[test]
+#[ignore = "gate"]
+fn a_job_stays_until_its_letter_without_a_copy_is_redriven() {
+    let mut cluster = OttlaCluster::start(2, &brisk());
+    let (port, bootstrap) = (cluster.node(1).port(), cluster.bootstrap());
+    let run = |command: &str| command_output(command, &bootstrap);
+    // The letters are on the broker of their jobs, and on another one.
+    for broker in [1, 2] {
+        let (jobs, letters) = (format!("jobs{broker}"), format!("dlq.jobs{broker}"));
+        let enable = "--config errors.deadletterqueue.group.enable=true";
+        run(&format!("topics --create --topic {jobs} --replica-assignment 1"));
+        run(&format!("topics --create --topic {letters} --replica-assignment {broker} {enable}"));
+        run(&format!(
+            "queues create {jobs} --config errors.deadletterqueue.copy.record.enable=false"
+        ));
+        // The redrive's position then lies before the first letter.
+        write_expired_at(cluster.node(broker).port(), &letters, &[("trimmed", None)]);
+        run(&format!("trim {letters} --offset 1 --ignore waiting-jobs"));
+
+        write_expired_at(port, &jobs, &[("done", None)]);
+        let work = format!("console-share-consumer --topic {jobs} --group {jobs} --max-messages 1");
+        run(&work);
+        write_expired_at(port, &jobs, &[("failed", None)]);
+        run(&format!("{work} --reject"));
+        write_expired_at(port, &jobs, &[("done too", None)]);
+        run(&work);
+        let records = || format!("[{}]", run(&format!("cat -C -t {jobs} -e -q -f %o:%s,")));
+        wait_for_line("[1:failed,]", records);
+        let redriven = run(&format!("redrive {jobs}"));
+        assert!(redriven.contains("1 record"), "{redriven}");
+        wait_for("the old job to expire", LIMIT, || (!records().contains("[1:")).then_some(()));
+    }
+}
+
+#[test]
+fn a_trim_names_the_jobs_and_dead_letters_that_wait() {
+    let fixture = Fixture::with(brisk().with_http());
+    fixture.out("queues create jobs --group workers", "");
+    fixture
+        .out("share-groups --group plain --reset-offsets --topic jobs --to-earliest --execute", "");
+    fixture.out("produce jobs", "failing\n");
+    fixture.out(&format!("{WORK} --max-messages 1 --reject"), "");
+    fixture.out("produce jobs", "a\nb\n");
+    wait_for("the finished job to be trimmed", LIMIT, || {
+        fixture.run("trim jobs --offset 1", "").status.success().then_some(())
+    });
+
+    fixture
+        .write("all.json", r#"{"partitions": [{"topic": "jobs", "partition": 0, "offset": -1}]}"#);
+    for (command, waiting) in [
+        ("trim jobs --offset 2 --dry-run", "1 waiting job of the queue workers"),
+        ("trim jobs --before 0s", "2 waiting jobs of the queue workers"),
+        ("delete-records --offset-json-file all.json", "2 waiting jobs of the queue workers"),
+        ("trim dlq.workers --offset 1", "1 dead letter of the queue workers"),
+    ] {
+        let refusal = fixture.refused(command);
+        assert!(refusal.contains(waiting) && !refusal.contains("plain"), "{command}: {refusal}");
+        assert!(refusal.contains("--ignore waiting-jobs"), "{refusal}");
+    }
+    let empty = |query: &str| {
+        fixture
+            .broker
+            .http()
+            .send("DELETE", &format!("/api/topics/jobs/records{query}"), b"")
+            .status
+    };
+    assert_eq!(empty(""), 409);
+    assert_eq!(fixture.out("consume jobs --to-end", ""), "a\nb\n");
+    assert_eq!(empty("?ignore=waiting-jobs"), 204);
+    fixture.out("redrive workers", "");
+    fixture.out("trim dlq.workers --offset 1", "");
 }

@@ -6,6 +6,7 @@ import { url } from "../lib/router";
 import type { Timeline, Topic } from "../lib/types";
 import { Charts } from "../ui/charts";
 import { Action, Change } from "../ui/dialog";
+import { Check } from "../ui/fields";
 import { Loaded, Notice, Page, State, Stats, Tabs } from "../ui/layout";
 import { GroupList } from "./groups";
 import { Partitions } from "./partitions";
@@ -27,13 +28,16 @@ export function TopicPage({ name, tab }: { name: string; tab: string }) {
         title={`Delete all records of ${name}?`}
         danger
         typed={name}
-        run={() => request("DELETE", `${path}/records`)}
+        run={(values) =>
+          request("DELETE", `${path}/records${values("purge") ? "?ignore=waiting-jobs" : ""}`)
+        }
         done="Deleted the records"
       >
         <p>
           Every record is deleted for good, whatever the search shows. The topic and its settings
           stay.
         </p>
+        <Check label="Also delete waiting jobs and dead letters" name="purge" />
       </Change>
       <Change
         label="Delete topic"
