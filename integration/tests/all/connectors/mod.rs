@@ -2,6 +2,7 @@
 
 mod converters;
 mod default_port;
+mod dry_run;
 mod embedded;
 mod files;
 mod http_sink;

@@ -7,7 +7,7 @@ use ottla_client::Client;
 use super::handle::Reply;
 use super::host::{Remote, TaskClients};
 use super::shared::Shared;
-use super::{Creator, Host, Worker};
+use super::{Creator, Host, Submission, Worker};
 use crate::allowed::{self, Allowed};
 use crate::misspelt::{Known, given};
 use crate::task::{Storage, overrides};
@@ -57,9 +57,9 @@ impl Worker {
 }
 
 impl WorkerBuilder {
-    /// Refuses a worker's key that is probably misspelt.
+    /// The problems of a worker's keys that are probably misspelt.
     #[doc(hidden)]
-    pub fn check_keys(properties: &Properties) -> Result<(), Problem> {
+    pub fn misspelt_keys(properties: &Properties) -> Vec<Problem> {
         let security = SECURITY_PREFIXES.into_iter().flat_map(|prefix| {
             SECURITY_KEYS.split_whitespace().map(move |key| format!("{prefix}{key}"))
         });
@@ -73,7 +73,7 @@ impl WorkerBuilder {
             .with_keys(security)
             .with_keys(json.map(|converter| format!("{converter}.schemas.enable")))
             .with_keys(overrides().map(|key| key.replacen(".override", "", 1)));
-        given(properties).find_map(|key| known.refusal(key, properties)).map_or(Ok(()), Err)
+        given(properties).filter_map(|key| known.refusal(key, properties)).collect()
     }
 
     /// Sets a worker property, such as `value.converter` or `ottla.connect.allowed.paths`.
@@ -101,19 +101,29 @@ impl WorkerBuilder {
     ///
     /// # Errors
     /// A property is invalid, or the topics cannot be created or read.
-    pub async fn start(mut self) -> Reply<Worker> {
+    pub async fn start(self) -> Reply<Worker> {
+        let worker = self.build_remote(false)?;
+        drop(worker.begin_change().await?);
+        Ok(worker)
+    }
+
+    /// Says why stored connectors would stop, and why `new` ones would be refused. It only reads.
+    #[doc(hidden)]
+    pub async fn dry_run(self, new: Vec<Submission>) -> Reply<Vec<String>> {
+        self.build_remote(true)?.refusals(new).await
+    }
+
+    fn build_remote(mut self, is_dry_run: bool) -> Result<Worker, Problem> {
         let own = self.client.clone();
         let clients = self.task_clients.take().unwrap_or(Box::new(move |_, _| own.clone()));
         let secret_key = self.settings()?.get(SECRET_KEY).map(str::to_owned);
         // The secrets of a standalone worker do not outlive it, so any key will do.
         let secret_key = secret_key.or_else(|| self.is_standalone.then(new_secret_key));
-        let worker = self.build(Arc::new(Remote { clients, secret_key }))?;
-        drop(worker.begin_change().await?);
-        Ok(worker)
+        self.build(Arc::new(Remote { clients, secret_key, is_dry_run }))
     }
 
     fn settings(&self) -> Result<Config, Problem> {
-        Self::check_keys(&self.properties)?;
+        Self::misspelt_keys(&self.properties).into_iter().next().map_or(Ok(()), Err)?;
         let resolve = |(key, text): (&String, &String)| {
             let value = allowed::resolve(text, &self.properties, None, &mut Vec::new());
             value.map(|it| (key.clone(), it.trim().to_owned())).map_err(|it| Problem::new(key, it))
@@ -167,7 +177,7 @@ mod tests {
     fn a_misspelt_key_of_a_worker_is_refused() {
         let check = |keys: &str| {
             let properties = keys.split_whitespace().map(|key| (key.into(), "x".into())).collect();
-            WorkerBuilder::check_keys(&properties)
+            WorkerBuilder::misspelt_keys(&properties)
         };
         for (key, meant) in [
             ("ottla.http.readonly", "ottla.http.read.only"),
@@ -175,10 +185,10 @@ mod tests {
             ("listeners.https.ssl.client.auht", "listeners.https.ssl.client.auth"),
             ("consumer.isolation.levle", "consumer.isolation.level"),
         ] {
-            assert!(check(key).unwrap_err().message.contains(meant), "{key}");
+            assert!(check(key)[0].message.contains(meant), "{key}");
         }
         let real = "plugin.path offset.flush.interval.ms internal.key.converter sasl.mechanisms \
                     rest.advertised.listener admin.listeners offset.storage.partitions port";
-        assert_eq!(check(real), Ok(()));
+        assert_eq!(check(real), []);
     }
 }

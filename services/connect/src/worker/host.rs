@@ -60,6 +60,8 @@ pub(super) type TaskClients = Box<dyn Fn(Option<&Creator>, bool) -> Client + Sen
 pub(super) struct Remote {
     pub(super) clients: TaskClients,
     pub(super) secret_key: Option<String>,
+    /// Whether the worker only checks settings, and so must not start.
+    pub(super) is_dry_run: bool,
 }
 
 impl Host for Remote {
@@ -72,7 +74,7 @@ impl Host for Remote {
     }
 
     fn is_in_use(&self) -> bool {
-        true
+        !self.is_dry_run
     }
 
     fn secret_key(&self) -> Option<String> {

@@ -93,6 +93,12 @@ impl Worker {
         Ok(old.is_none())
     }
 
+    /// Makes the checks of [`Self::submit`], and stores nothing.
+    pub(super) async fn check_new(&self, name: &str, properties: &mut Properties) -> Reply<()> {
+        check_name(name, properties)?;
+        self.validate(properties, None).await.map(drop)
+    }
+
     /// Builds the record for the config topic, in which secrets are encrypted.
     async fn seal(&self, properties: &Properties, creator: Option<Creator>) -> Reply<Stored> {
         let Shared { host, storage, .. } = &*self.shared;

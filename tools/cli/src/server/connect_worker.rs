@@ -10,11 +10,12 @@ use ottla_client::{Client, ClientConfig, Security};
 use ottla_config::{Settings, read_properties};
 use ottla_connect::{Creator, Properties, Submission, Worker, WorkerBuilder};
 use ottla_http::{Api, Node, Options, Server, handshakes};
-use ottla_tools::kit::{Action, Kind, ParsedArgs, Spec, Stop, Tool};
+use ottla_tools::kit::{Action, Kind, Out, ParsedArgs, Spec, Stop, Tool};
 use ottla_wire::base::Principal;
 
 use super::connect_access::{Access, Logins, has_authorizer};
 use super::daemon::{DETACHED, Daemon, detach};
+use super::dry_run::REFUSED;
 use super::start::{Signals, write_port_file};
 use crate::library::Library;
 use crate::logging;
@@ -22,17 +23,17 @@ use crate::logging;
 pub(crate) const DISTRIBUTED: Tool = Tool {
     name: "connect-distributed",
     about: "Run a connector worker that shares its connectors with others",
-    actions: &[Action::local("")],
+    actions: &[Action::local("").previews()],
     spec: || spec().max_positionals(1).example("worker.properties"),
-    run: |given, _| run(given, false),
+    run: |given, out| run(given, out, false),
 };
 
 pub(crate) const STANDALONE: Tool = Tool {
     name: "connect-standalone",
     about: "Run the connectors of some files in this process",
-    actions: &[Action::local("")],
+    actions: &[Action::local("").previews()],
     spec: || spec().max_positionals(usize::MAX).example("worker.properties nginx.properties"),
-    run: |given, _| run(given, true),
+    run: |given, out| run(given, out, true),
 };
 
 const OFFSET_FILE: &str = "offset.storage.file.filename";
@@ -41,6 +42,8 @@ const HTTPS_PREFIX: &str = "listeners.https.";
 fn spec() -> Spec {
     Spec::joptsimple()
         .flag("daemon", "Run in the background, with console output in LOG_DIR/connect.out.")
+        .flag("dry-run", "Name the settings and connectors that would be refused; start nothing.")
+        .ottla_only()
         .value("port-file", Kind::File, "file", "Write the address to this file once it is ready.")
         .ottla_only()
         .flag(DETACHED, "Detach from the terminal; used by -daemon.")
@@ -69,7 +72,7 @@ fn read_connector(path: &Path) -> ottla_connect::Result<Submission> {
     Ok(connector)
 }
 
-fn run(given: &ParsedArgs, is_standalone: bool) -> Result<(), Stop> {
+fn run(given: &ParsedArgs, out: &mut Out, is_standalone: bool) -> Result<(), Stop> {
     let [path, connectors @ ..] = given.positional() else {
         return Err(given.usage("the path of worker.properties is missing"));
     };
@@ -80,9 +83,19 @@ fn run(given: &ParsedArgs, is_standalone: bool) -> Result<(), Stop> {
         resolved: ottla_client::Properties::file(path)?,
         is_standalone,
     };
+    if given.has("dry-run") {
+        let refusals = actix::System::new().block_on(file.dry_run(connectors));
+        if refusals.is_empty() {
+            return out.line("The settings are valid, and no connector would be refused.");
+        }
+        refusals.iter().try_for_each(|refusal| out.line(format!("{REFUSED}{refusal}")))?;
+        return Err(Stop::Exit(1));
+    }
     // Before the first connection, whose address or protection a misspelt key may have lost.
     file.http_options()?;
-    WorkerBuilder::check_keys(&file.properties).map_err(|problem| failed(path, problem))?;
+    if let Some(problem) = WorkerBuilder::misspelt_keys(&file.properties).first() {
+        return Err(failed(path, problem));
+    }
     let port_file = given.value("port-file")?.map(PathBuf::from);
     if given.has("daemon") {
         let command = if is_standalone { "connect-standalone" } else { "connect-distributed" };
@@ -112,6 +125,38 @@ fn run(given: &ParsedArgs, is_standalone: bool) -> Result<(), Stop> {
 impl WorkerFile<'_> {
     fn get(&self, key: &str) -> Option<&str> {
         self.resolved.get(key).filter(|it| !it.is_empty())
+    }
+
+    /// Returns the reasons why a start would fail, or a stored connector would stop. The running
+    /// worker may still have the port.
+    async fn dry_run(&self, connectors: &[String]) -> Vec<String> {
+        let misspelt = WorkerBuilder::misspelt_keys(&self.properties);
+        let mut stops = Vec::from_iter(misspelt.iter().map(|it| failed(self.path, it)));
+        stops.extend([self.http_options().err(), self.tls().err()].into_iter().flatten());
+        let mut submissions = Vec::new();
+        for path in connectors {
+            match read_connector(Path::new(path)) {
+                Ok(submission) => submissions.push(submission),
+                Err(error) => stops.push(failed(path, error)),
+            }
+        }
+        let checked = async {
+            // As in a start, settings that may have lost a protection make no connection.
+            if !stops.is_empty() {
+                return Err(Stop::error("the connectors are checked when these are corrected"));
+            }
+            let client = self.client("")?;
+            let builder = self.builder(&client, self.access(&client).await?.logins)?;
+            // A standalone worker's name would create its offset file, and no check needs it.
+            let builder = match self.is_standalone {
+                true => builder.standalone().set("group.id", "dry-run"),
+                false => builder,
+            };
+            builder.dry_run(submissions).await.map_err(|error| failed(self.path, error))
+        };
+        let refusals = checked.await.map_err(|stop| stops.push(stop)).unwrap_or_default();
+        let messages = stops.iter().filter_map(Stop::message);
+        messages.map(|it| it.trim_start_matches("ottla: ").to_owned()).chain(refusals).collect()
     }
 
     /// Runs until it is dropped.
@@ -178,12 +223,7 @@ impl WorkerFile<'_> {
         })
     }
 
-    async fn start(
-        &self,
-        client: &Client,
-        address: SocketAddr,
-        logins: Logins,
-    ) -> Result<Worker, Stop> {
+    fn builder(&self, client: &Client, logins: Logins) -> Result<WorkerBuilder, Stop> {
         let (sources, sinks) = (self.client("producer.")?, self.client("consumer.")?);
         let choose = move |creator: Option<&Creator>, is_sink| match creator {
             Some(Creator { principal, password: Some(password), .. }) => {
@@ -192,15 +232,24 @@ impl WorkerFile<'_> {
             _ if is_sink => sinks.clone(),
             _ => sources.clone(),
         };
+        let builder = Worker::builder(client, "", (Library::get().plugins)()).task_clients(choose);
+        Ok(self.properties.iter().fold(builder, |it, (key, value)| it.set(key, value)))
+    }
+
+    async fn start(
+        &self,
+        client: &Client,
+        address: SocketAddr,
+        logins: Logins,
+    ) -> Result<Worker, Stop> {
         let host = match self.get("rest.advertised.host.name") {
             Some(host) => host.to_owned(),
             None => rustix::system::uname().nodename().to_string_lossy().into_owned(),
         };
-        let builder = Worker::builder(client, "", (Library::get().plugins)())
-            .task_clients(choose)
-            .set("ottla.worker", format!("{host}:{}", address.port()));
-        let mut builder =
-            self.properties.iter().fold(builder, |it, (key, value)| it.set(key, value));
+        let mut builder = self.builder(client, logins)?;
+        if !self.properties.contains_key("ottla.worker") {
+            builder = builder.set("ottla.worker", format!("{host}:{}", address.port()));
+        }
         if self.is_standalone {
             let group = match (self.get(OFFSET_FILE), self.get("group.id")) {
                 (Some(path), _) => identity(path.as_ref()).map_err(|error| failed(path, error))?,

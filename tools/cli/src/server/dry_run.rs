@@ -1,23 +1,20 @@
 //! `ottla start --dry-run`: says what a start would take over or refuse, and changes nothing.
 
-use std::collections::BTreeMap;
 use std::path::Path;
 use std::process::ExitCode;
 use std::{fs, io, iter};
 
 use ottla_broker::broker::dry_run;
 use ottla_config::{LoadError, Loaded, Settings};
-use ottla_connect::{Properties, misspelt_protection};
 use ottla_metadata::CONNECT_CONFIGS;
-use ottla_wire::record::{BatchIter, MAX_DECOMPRESSED_BYTES, RecordIter};
-use serde_json::Value;
+use ottla_wire::record::{BatchIter, MAX_DECOMPRESSED_BYTES, Record, RecordIter};
 
 use super::start::Arguments;
 use crate::failure::Failure;
 use crate::output::print;
 use crate::settings::ProcessEnv;
 
-const REFUSED: &str = "refused: ";
+pub(super) const REFUSED: &str = "refused: ";
 
 pub(crate) fn run(arguments: &Arguments) -> Result<ExitCode, Failure> {
     let Loaded { settings, notices } = match arguments.load(&ProcessEnv::current()) {
@@ -54,23 +51,19 @@ fn each_of(error: &LoadError) -> Vec<String> {
 fn refused_connectors(settings: &Settings) -> Vec<String> {
     let mut logs = settings.log_dirs.iter().map(|dir| dir.join(format!("{CONNECT_CONFIGS}-0")));
     let Some(log) = logs.find(|log| log.exists()) else { return Vec::new() };
-    let refusal = |(name, properties): (String, Properties)| {
-        let problem = misspelt_protection(&properties)?;
-        Some(format!("connector {name} would stop: {problem}"))
-    };
-    match stored_connectors(&log) {
-        Ok(connectors) => connectors.into_iter().filter_map(refusal).collect(),
+    match records_in(&log) {
+        Ok(records) => ottla_connect::refused_connectors(records),
         Err(error) => vec![format!("cannot check the connectors in {}: {error}", log.display())],
     }
 }
 
-/// Reads the settings of each connector from the segments of a config topic in Connect's format.
-fn stored_connectors(log: &Path) -> io::Result<BTreeMap<String, Properties>> {
+/// Reads the records of a log from its segments.
+fn records_in(log: &Path) -> io::Result<Vec<Record>> {
     let files = fs::read_dir(log)?.map(|entry| Ok(entry?.path()));
     let mut segments = files.collect::<io::Result<Vec<_>>>()?;
     segments.retain(|path| path.extension().is_some_and(|it| it == "log"));
     segments.sort();
-    let mut connectors = BTreeMap::new();
+    let mut all = Vec::new();
     for segment in segments {
         let bytes = fs::read(segment)?;
         // The last batch may be incomplete, because the broker is running or was killed.
@@ -78,22 +71,9 @@ fn stored_connectors(log: &Path) -> io::Result<BTreeMap<String, Properties>> {
         for batch in batches.filter(|it| !it.header.is_control()) {
             let records = RecordIter::copied(&batch, MAX_DECOMPRESSED_BYTES);
             for record in records.map_err(io::Error::other)? {
-                let record = record.map_err(io::Error::other)?;
-                let key = String::from_utf8_lossy(record.key.as_deref().unwrap_or_default());
-                let Some(name) = key.strip_prefix("connector-") else { continue };
-                match record.value.as_deref().map(properties_in) {
-                    Some(Some(properties)) => _ = connectors.insert(name.to_owned(), properties),
-                    // A worker skips an invalid record too.
-                    Some(None) => {}
-                    None => _ = connectors.remove(name),
-                }
+                all.push(record.map_err(io::Error::other)?);
             }
         }
     }
-    Ok(connectors)
-}
-
-fn properties_in(record: &[u8]) -> Option<Properties> {
-    let mut stored: Value = serde_json::from_slice(record).ok()?;
-    serde_json::from_value(stored.get_mut("properties")?.take()).ok()
+    Ok(all)
 }
