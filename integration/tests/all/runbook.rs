@@ -79,6 +79,12 @@ fn a_restore_before_every_start_happens_only_once() {
 
 #[test]
 #[ignore = "full"]
+fn the_advice_of_refusals_and_of_doctor_loses_only_what_was_announced() {
+    run(2, "dry_run_before_an_upgrade three_copies full_queue sink_at_a_gap");
+}
+
+#[test]
+#[ignore = "full"]
 fn the_shop_moves_to_a_standby_and_back() {
     run(1, "planned_move_and_return failover_and_return");
 }

@@ -81,9 +81,10 @@ class Audit:
 
     def run(self) -> None:
         start = time.time()
-        records = eventually(lambda: read(self.shop.clients(), PRODUCED_TOPICS))
+        topics = PRODUCED_TOPICS + self.shop.added_topics
+        records = eventually(lambda: read(self.shop.clients(), topics))
         keys = {topic: {it.key for it in records[topic]} for topic in records}
-        for topic in PRODUCED_TOPICS:
+        for topic in topics:
             self.check_records(topic, records[topic], start)
         self.check_schemas()
         postponed = {key for key, due in self.shop.due.items() if due > start + LIMIT_SECONDS}
@@ -172,6 +173,8 @@ class Audit:
         cluster = self.shop.cluster
         rows = set(self.shop.sql("SELECT id FROM payments"))
         orphans = rows - {it.key for it in read(self.shop.clients(), ["payments"])["payments"]}
+        sent = self.ledger.events("payments", "acknowledged")
+        orphans -= {it.key for it in sent if self.ledger.is_in_gap(it)}
         warning = cluster.http("GET", f"{SINK}/status")["tasks"][0].get("warning", "")
         if orphans == self.orphans:
             expect(not warning, warning)

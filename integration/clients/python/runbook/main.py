@@ -10,6 +10,7 @@ import time
 from contextlib import closing
 from pathlib import Path
 
+import advice  # noqa: F401 (registers its procedures)
 import growth  # noqa: F401 (registers its procedure)
 import outages  # noqa: F401 (registers its procedures)
 import standby  # noqa: F401 (registers its procedures)

@@ -82,6 +82,8 @@ class Shop:
         self.applications: subprocess.Popen[bytes] | None = None
         # For each point of `backup now`, the time before which it has everything.
         self.saved: dict[str, float] = {}
+        # The topics that procedures have created, and that the audit checks too.
+        self.added_topics: list[str] = []
         # When each delayed job is due.
         self.due: dict[str, float] = {}
         # Whether the sink starts before the producers after the next loss.
