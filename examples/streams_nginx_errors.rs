@@ -14,23 +14,19 @@ use std::error::Error;
 use std::time::Duration;
 
 use actix_web::{App, HttpResponse, HttpServer, web};
+use jiff::Timestamp;
 use ottla::Engine;
 use ottla::client::{Client, TopicHandle};
 use ottla::streams::{StreamsError, Topology, WindowView, Windows};
 use serde_json::json;
-use time::OffsetDateTime;
-use time::macros::format_description;
 
 const MINUTE: Duration = Duration::from_secs(60);
 
 /// The time of a line in the `combined` format, if its status is a server error.
 fn error_time(line: &str) -> Option<i64> {
-    let format = format_description!(
-        "[day]/[month repr:short]/[year]:[hour]:[minute]:[second] [offset_hour][offset_minute]"
-    );
     let (time, rest) = line.split_once('[')?.1.split_once(']')?;
     rest.split('"').nth(2).filter(|status| status.starts_with(" 5"))?;
-    Some(OffsetDateTime::parse(time, format).ok()?.unix_timestamp() * 1_000)
+    Some(Timestamp::strptime("%d/%b/%Y:%T %z", time).ok()?.as_millisecond())
 }
 
 async fn upload(

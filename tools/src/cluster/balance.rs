@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use ottla_client::Admin;
 use ottla_client::admin::{ConfigChange, ConfigSource, ResourceKind};
+use ottla_config::spelling::size_text;
 use ottla_inspect::state::{ClusterState, Partition, some_of};
 use ottla_metadata::{InternalTopic, SAFE_REPLICAS};
 use ottla_placement::{
@@ -14,7 +15,7 @@ use ottla_placement::{
 };
 use ottla_wire::base::TopicPartition;
 
-use super::load::{Load, megabytes, report_wait};
+use super::load::{Load, report_wait};
 use super::moves::{self, Waiter};
 use crate::kit::{Kind, Out, ParsedArgs, Spec, Stop, counted, left, widest};
 use crate::reassignment::command_rate::CommandRate;
@@ -370,7 +371,7 @@ fn print_moves(
     if targets.len() > moves::MAX_LISTED {
         moves::print_by_topic(targets, sizes, out)?;
         for group in plan.moves.chunk_by(|one, other| one.reason == other.reason) {
-            let size = megabytes(group.iter().map(|it| it.bytes).sum());
+            let size = size_text(group.iter().map(|it| it.bytes).sum());
             let replicas = counted(group.len(), "replica");
             out.line(format!("{replicas} to copy, {size} ({})", group[0].reason))?;
         }
@@ -387,7 +388,7 @@ fn print_moves(
                 (Some(from), _) => format!("from broker {from} to"),
                 (None, _) => "one more replica, on".to_owned(),
             };
-            out.line(format!("{at}: {how} broker {to}, {} ({reason})", megabytes(*bytes)))?;
+            out.line(format!("{at}: {how} broker {to}, {} ({reason})", size_text(*bytes)))?;
         }
     }
     Ok(())
@@ -430,8 +431,8 @@ fn print_brokers(
             }
         }
         let Totals { replicas, size, leaders, rate } = totals;
-        let text = format!("{replicas} replicas, {}, leads {leaders}", megabytes(size));
-        if rate == 0 { text } else { format!("{text} at {} kB/s", rate.div_ceil(1_000)) }
+        let text = format!("{replicas} replicas, {}, leads {leaders}", size_text(size));
+        if rate == 0 { text } else { format!("{text} at {}/s", size_text(rate)) }
     };
     let row = |id: &i32| [id.to_string(), cell(*id, false), cell(*id, true)];
     let mut rows = vec![["BROKER", "NOW", "THEN"].map(str::to_owned)];

@@ -62,11 +62,6 @@ pub(super) fn report_wait(broker: i32) {
     eprintln!("WARN broker {broker} does not respond: waiting until it does, or is fenced");
 }
 
-/// Formats a size in whole megabytes, rounded up.
-pub(super) fn megabytes(bytes: u64) -> String {
-    format!("{} MB", bytes.div_ceil(1_000_000))
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -7,13 +7,14 @@ use std::time::{Duration, Instant};
 
 use kafka_protocol::error::ResponseError;
 use ottla_client::Admin;
+use ottla_config::spelling::size_text;
 use ottla_inspect::hidden::Hidden;
 use ottla_inspect::planning::unless_fenced;
 use ottla_inspect::state::{ClusterState, Partition, some_of};
 use ottla_metadata::is_internal_topic;
 use ottla_placement::{Amounts, Obstacle, Placement, Plan, Reason};
 
-use super::load::{megabytes, report_wait};
+use super::load::report_wait;
 use crate::kafka::reassign_partitions::start_reassignments;
 use crate::kit::{Kind, Out, ParsedArgs, Spec, Stop, counted, exception};
 
@@ -63,7 +64,7 @@ pub(super) fn print_by_topic(
         out.line(format!(
             "{topic}: {} to reassign, {}",
             counted(count, "partition"),
-            megabytes(size)
+            size_text(size)
         ))?;
     }
     Ok(())
@@ -83,7 +84,7 @@ pub(super) fn check_room(plan: &Plan, is_required: impl Fn(Reason) -> bool) -> R
     Err(format!(
         "the plan does not fit: no broker has enough disk space for {} of {partitions}. First add \
          a broker or a disk, or free some space",
-        megabytes(unplaced().map(|(_, bytes)| bytes).sum())
+        size_text(unplaced().map(|(_, bytes)| bytes).sum())
     ))
 }
 
@@ -226,8 +227,8 @@ impl Waiter {
         let copied: u64 = copies.iter().map(|it| it.copied).sum();
         let mut status = format!("Moving {}", some_of(moving.iter().copied()).unwrap_or_default());
         if !copies.is_empty() {
-            let total = megabytes(copies.iter().map(|it| it.total).sum());
-            status += &format!(": {} kB of {total} copied", copied / 1_000);
+            let total = size_text(copies.iter().map(|it| it.total).sum());
+            status += &format!(": {} of {total} copied", size_text(copied));
         }
         if let Some(copy) = copies.iter().find(|it| it.lacks_room()) {
             status += &format!("; broker {} has no room for {}", copy.broker, copy.partition);

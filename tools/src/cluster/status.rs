@@ -1,5 +1,6 @@
 //! `cluster status`: the nodes of a cluster, and a verdict on its health.
 
+use ottla_config::spelling::size_text;
 use ottla_inspect::status::{Assessment, BalancerStatus, NodeStatus, Verdict, assess};
 use serde_json::json;
 
@@ -54,7 +55,7 @@ fn balancer_lines(balancer: &BalancerStatus) -> Vec<String> {
     let rows = moves.iter().map(|it| {
         let progress = it.copied_bytes.zip(it.bytes).map(|(copied, bytes)| {
             let percent = (copied * 100).checked_div(bytes).unwrap_or(100).min(100);
-            format!("{percent}% of {} MB", bytes.div_ceil(1_000_000))
+            format!("{percent}% of {}", size_text(bytes))
         });
         let name = format!("{}-{}", it.topic, it.partition);
         [name, it.from.clone(), it.to.clone(), it.reason.clone(), or_else(progress, "unknown")]

@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use ottla_client::Admin;
 use ottla_client::admin::{LogDirDescription, OffsetSpec};
+use ottla_config::spelling::size_text;
 use ottla_inspect::hidden::Hidden;
 use serde_json::{Value, json};
 
@@ -171,12 +172,7 @@ fn print(
 
 /// Formats a byte count with a unit.
 pub(crate) fn format_bytes(bytes: i64) -> String {
-    let units =
-        [(1_000_000_000_000, "TB"), (1_000_000_000, "GB"), (1_000_000, "MB"), (1_000, "kB")];
-    match units.into_iter().find(|(unit, _)| bytes >= *unit) {
-        Some((unit, name)) => format!("{}.{} {name}", bytes / unit, bytes % unit * 10 / unit),
-        None => format!("{bytes} B"),
-    }
+    size_text(bytes.try_into().unwrap_or(0)).to_string()
 }
 
 /// Splits a comma-separated list, skipping empty items.
@@ -295,7 +291,7 @@ mod tests {
     #[test]
     fn sizes_are_short() {
         let all = [0, 999, 1_000, 1_990_000, 3_000_000_000_000].map(format_bytes);
-        assert_eq!(all, ["0 B", "999 B", "1.0 kB", "1.9 MB", "3.0 TB"]);
+        assert_eq!(all, ["0 B", "999 B", "1.0 kB", "2.0 MB", "3.0 TB"]);
     }
 
     #[test]

@@ -33,6 +33,7 @@ use std::sync::Arc;
 use futures_util::future::LocalBoxFuture;
 use ottla_bucket::Point;
 use ottla_config::Settings;
+use ottla_config::spelling::size_text;
 use ottla_log::storage::names::METADATA_LOG_DIR;
 use ottla_log::storage::{Disk, DiskSpace, Owner, RestoreTarget, StartupConflict, StorageError};
 use ottla_quorum::write_first_snapshot;
@@ -77,7 +78,7 @@ pub enum RestoreError {
         cause: Box<BucketError>,
     },
     /// A log directory is too small.
-    #[error("{} needs {} MB, but has {space}", dir.display(), needed.div_ceil(1_000_000))]
+    #[error("{} needs {}, but has {space}", dir.display(), size_text(*needed))]
     Space {
         /// The directory.
         dir: PathBuf,

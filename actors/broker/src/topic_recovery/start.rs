@@ -6,6 +6,7 @@ use std::fmt::Display;
 use kafka_protocol::error::ResponseError;
 use ottla_bucket::recovery::readable_log;
 use ottla_bucket::{Catalog, LogKey, Point};
+use ottla_config::spelling::size_text;
 use ottla_config::{Settings, differing_topic_defaults, topic_config};
 use ottla_metadata::mirror::{
     BackupSource, MirrorChange, PlannedTopic, SavedPartition, SavedTopic,
@@ -200,10 +201,10 @@ fn expiry(settings: &Settings, catalog: &Catalog, plan: &SavedTopic) -> Option<S
 fn lack_of_room(broker: BrokerId, room: u64, share: u64) -> Option<String> {
     (share > room).then(|| {
         format!(
-            "each broker needs about {} MB, and broker {broker} has room for {} MB: the recovery \
+            "each broker needs about {}, and broker {broker} has room for {}: the recovery \
              will pause before it takes the producers' space, until you free some or cancel it",
-            share.div_ceil(1_000_000),
-            room / 1_000_000
+            size_text(share),
+            size_text(room)
         )
     })
 }

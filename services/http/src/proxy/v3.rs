@@ -10,8 +10,6 @@ use ottla_inspect::records::{Encoder, Json, SchemaChoice};
 use ottla_registry::{Definition, Part};
 use serde::Deserialize;
 use serde_json::{Value, json};
-use time::OffsetDateTime;
-use time::format_description::well_known::Rfc3339;
 use tokio::sync::OwnedSemaphorePermit;
 use utoipa::ToSchema;
 
@@ -186,13 +184,11 @@ impl Upload {
         let results = encoded.into_iter().map(|encoded| {
             let (_, mut result) = encoded?;
             let written = outcomes.next().ok_or_else(|| ApiError::internal("no result"))??;
-            let time = OffsetDateTime::from_unix_timestamp_nanos(
-                i128::from(written.timestamp) * 1_000_000,
-            );
+            let time = ottla_config::spelling::utc(written.timestamp);
             result["cluster_id"] = self.caller.state.node.cluster_id().into();
             result["partition_id"] = written.partition.partition.into();
             result["offset"] = written.offset.0.into();
-            result["timestamp"] = time.ok().and_then(|it| it.format(&Rfc3339).ok()).into();
+            result["timestamp"] = time.map(|it| format!("{it}Z")).into();
             ApiResult::Ok(result)
         });
         Ok(Some(

@@ -1,6 +1,7 @@
 //! Checks the backup and the uploads of tiered storage.
 
 use ottla_client::Admin;
+use ottla_config::spelling::size_text;
 use ottla_log::storage::check::Severity;
 
 use super::report::Section;
@@ -57,19 +58,18 @@ fn judge(status: &BucketStatus) -> Option<Section> {
 }
 
 fn summarize(status: &BucketStatus) -> String {
-    let size = |bytes: u64| format!("{:.1} MiB", bytes as f64 / f64::from(1 << 20));
     let backup = match status.point_age_seconds {
         _ if !status.backup_enabled => "backup is off".to_owned(),
         Some(seconds) => format!("the newest restore point is {seconds} s old"),
         None => "no restore point is known".to_owned(),
     };
-    let mut summary = format!("{} of logs; {backup}", size(status.saved_bytes));
+    let mut summary = format!("{} of logs; {backup}", size_text(status.saved_bytes));
     if status.tiered_local_bytes + status.tiered_remote_bytes > 0 {
         summary += &format!(
             "; tiered topics have {} on disk, {} in the bucket and {} to upload",
-            size(status.tiered_local_bytes),
-            size(status.tiered_remote_bytes),
-            size(status.tiered_pending_bytes),
+            size_text(status.tiered_local_bytes),
+            size_text(status.tiered_remote_bytes),
+            size_text(status.tiered_pending_bytes),
         );
     }
     summary

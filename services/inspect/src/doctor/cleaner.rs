@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use kafka_protocol::messages::DescribeLogDirsRequest;
 use ottla_client::{Admin, Route};
+use ottla_config::spelling::size_text;
 use ottla_log::storage::check::Severity;
 use ottla_metadata::reports::CleanerReport;
 use ottla_wire::base::BrokerId;
@@ -46,14 +47,13 @@ fn judge(report: &CleanerReport, place: &str, section: &mut Section) {
              log.cleaner.enable, log.cleaner.threads and `ottla features describe`";
         section.add(Severity::Warning, place, format!("its log cleaner is paused: {why}"), advice);
     } else if report.stalled_for > STALLED {
-        let (minutes, megabytes) = (report.stalled_for.as_secs() / 60, report.backlog_bytes >> 20);
+        let (minutes, due) = (report.stalled_for.as_secs() / 60, size_text(report.backlog_bytes));
         let on = match report.current.is_empty() {
             true => String::new(),
             false => format!(" on {}", report.current.join(", ")),
         };
-        let what = format!(
-            "its log cleaner has made no progress{on} for {minutes} min, with {megabytes} MiB due"
-        );
+        let what =
+            format!("its log cleaner has made no progress{on} for {minutes} min, with {due} due");
         let advice = "check its disk and `ottla logs`; restarting the broker restarts the pass";
         section.add(Severity::Error, place, what, advice);
     }
@@ -77,7 +77,7 @@ mod tests {
             section.findings.into_iter().map(|it| (it.severity, it.what)).collect::<Vec<_>>()
         };
         assert_eq!(findings(10, None), []);
-        let stalled = "its log cleaner has made no progress on t-0 for 10 min, with 0 MiB due";
+        let stalled = "its log cleaner has made no progress on t-0 for 10 min, with 0 B due";
         assert_eq!(findings(600, None), [(Severity::Error, stalled.to_owned())]);
         let paused = "its log cleaner is paused: disabled";
         assert_eq!(findings(600, Some("disabled")), [(Severity::Warning, paused.to_owned())]);

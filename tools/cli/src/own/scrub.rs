@@ -7,6 +7,7 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use ottla_client::{Admin, Route};
+use ottla_config::spelling::size_text;
 use ottla_inspect::hidden::Hidden;
 use ottla_metadata::reports::{DamageReport, ReportedDamage};
 use ottla_tools::kit::{block_on, remember_cluster};
@@ -146,9 +147,9 @@ fn document(id: i32, before: &DamageReport, after: &Result<DamageReport, String>
 fn summary(id: i32, before: &DamageReport, after: &DamageReport) -> String {
     let since = |count: fn(&DamageReport) -> u64| count(after).saturating_sub(count(before));
     let head = format!(
-        "broker {id}: checked {:.1} MiB; damaged ranges found: {}, repairs: {}, logs still \
+        "broker {id}: checked {}; damaged ranges found: {}, repairs: {}, logs still \
          damaged: {}\n",
-        since(|it| it.scrubbed_bytes) as f64 / f64::from(1 << 20),
+        size_text(since(|it| it.scrubbed_bytes)),
         since(|it| it.found_ranges),
         since(|it| it.repairs),
         after.damaged_logs

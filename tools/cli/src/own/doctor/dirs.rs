@@ -144,9 +144,9 @@ mod tests {
             found.map(|(severity, what, _)| (severity, what))
         };
         assert_eq!(of(1 << 30), None);
-        let nearly = "disk nearly full, 100 MB of 10 GB free".to_owned();
+        let nearly = "disk nearly full, 104.9 MB of 10.7 GB free".to_owned();
         assert_eq!(of(100 << 20), Some((Severity::Warning, nearly)));
-        let full = "disk full, 63 MB of 10 GB free: writes are rejected".to_owned();
+        let full = "disk full, 66.1 MB of 10.7 GB free: writes are rejected".to_owned();
         assert_eq!(of(63 << 20), Some((Severity::Error, full)));
     }
 }
