@@ -70,7 +70,7 @@ pub use connection::{
 pub use consumer::{Consumer, ConsumerConfig, ConsumerError, TransactionInput};
 pub use error::ClientError;
 #[doc(hidden)]
-pub use http::{HttpBody, HttpClient, HttpEndpoint, HttpProgress, HttpResponse};
+pub use http::{HttpBody, HttpClient, HttpEndpoint, HttpProgress, HttpResponse, web_url};
 pub use kafka_protocol::error::ResponseError as ErrorCode;
 pub use kafka_protocol::messages;
 #[doc(hidden)]

@@ -132,7 +132,7 @@ impl Security {
     }
 
     /// Runs the TLS handshake with the server `name`, if the protocol has one.
-    pub(crate) async fn encrypt(
+    async fn encrypt(
         &self,
         stream: Box<dyn ByteStream>,
         name: &str,

@@ -115,7 +115,7 @@ impl Transport for Tcp {
     }
 }
 
-pub(crate) async fn connect_tcp(host: &str, port: u16) -> io::Result<TcpStream> {
+async fn connect_tcp(host: &str, port: u16) -> io::Result<TcpStream> {
     let found = tokio::net::lookup_host((host, port)).await;
     // The resolver's own error kind is uncategorized, so map it to `NotFound`.
     let found = found.map_err(|error| io::Error::new(io::ErrorKind::NotFound, error))?;

@@ -26,6 +26,10 @@ const SILENCE_SECONDS: u64 = 10;
 /// A payload extends the allowed silence at this rate, a fifth of 10 Mbit/s: its progress cannot be
 /// seen behind a buffering proxy, or in a directory.
 const MIN_BYTES_PER_SECOND: u64 = 250_000;
+/// Linux accepts up to this much of an upload at once, and sends it without visible progress.
+const SEND_BUFFER_BYTES: u64 = 4 << 20;
+/// That part extends the allowed silence at this further rate.
+const MIN_BUFFERED_BYTES_PER_SECOND: u64 = 50_000;
 
 /// How long a request is retried while the store is unavailable.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -81,9 +85,11 @@ impl Requests {
 
     /// Returns false if the object exists, which an attempt whose response was lost also causes.
     pub(crate) async fn create(&self, key: &str, parts: Vec<Bytes>) -> Result<bool, BucketError> {
-        let size = parts.iter().map(|it| it.len() as u64).sum();
+        let size: u64 = parts.iter().map(|it| it.len() as u64).sum();
         let request = |progress| self.store.create_with_progress(key, parts.clone(), progress);
-        match self.send(size, |it| it.puts += 1, request).await {
+        let seconds = size / MIN_BYTES_PER_SECOND
+            + SEND_BUFFER_BYTES.min(size) / MIN_BUFFERED_BYTES_PER_SECOND;
+        match self.send(seconds, |it| it.puts += 1, request).await {
             Ok(()) => {
                 self.stats.lock().bytes_written += size;
                 Ok(true)
@@ -100,7 +106,7 @@ impl Requests {
     ) -> Result<Bytes, BucketError> {
         let size = range.as_ref().map_or(0, |it| it.end - it.start);
         let request = |progress| self.store.get_with_progress(key, range.clone(), progress);
-        match self.send(size, |it| it.gets += 1, request).await {
+        match self.send(size / MIN_BYTES_PER_SECOND, |it| it.gets += 1, request).await {
             Ok(bytes) => {
                 self.stats.lock().bytes_read += bytes.len() as u64;
                 Ok(bytes)
@@ -139,9 +145,10 @@ impl Requests {
         sent.await.map_err(|error| self.error("delete from", error))
     }
 
+    /// `payload_seconds` extend the allowed silence.
     async fn send<T>(
         &self,
-        size: u64,
+        payload_seconds: u64,
         count: fn(&mut Stats),
         request: impl Fn(Progress) -> StoreFuture<T>,
     ) -> Result<T, StoreError> {
@@ -150,7 +157,7 @@ impl Requests {
         let mut first_failure = None;
         loop {
             let factor = 3_u64.pow(attempts.min(ATTEMPTS - 1));
-            let seconds = SILENCE_SECONDS * factor + size / MIN_BYTES_PER_SECOND;
+            let seconds = SILENCE_SECONDS * factor + payload_seconds;
             count(&mut self.stats.lock());
             let progress = Progress::default();
             let result = until_silent(request(Arc::clone(&progress)), &progress, seconds).await;
@@ -181,10 +188,11 @@ impl Requests {
 
     /// Warns at once, because the caller gets the error only after minutes of further attempts.
     fn report_stall(&self, progress: &Progress, seconds: u64) -> StoreError {
-        let reason = match progress.load(Ordering::Relaxed) {
+        let mut reason = match progress.load(Ordering::Relaxed) {
             0 => format!("no response in {seconds} s"),
             bytes => format!("no progress in {seconds} s, after {bytes} bytes"),
         };
+        reason.extend(self.store.advice_on_silence().map(|advice| format!(" ({advice})")));
         tracing::warn!(url = self.url, %reason, "a request to the store has stalled");
         StoreError::Unreachable(reason)
     }
@@ -252,7 +260,7 @@ mod tests {
                 })
             };
             let requests = requests(RetryPolicy::Brief);
-            let error = requests.send(100, |it| it.puts += 1, transfer).await.err();
+            let error = requests.send(0, |it| it.puts += 1, transfer).await.err();
             let expected = stalls.then_some("no progress in 90 s, after 100 bytes");
             assert_eq!(error.map(|it| it.to_string()).as_deref(), expected);
             requests.get("packs/absent", None).await.unwrap_err();

@@ -43,6 +43,11 @@ pub trait Store: Debug + Send + Sync {
     ) -> StoreFuture<Bytes> {
         self.get(key, range)
     }
+
+    /// What an operator can do about requests that get no response, if the store knows.
+    fn advice_on_silence(&self) -> Option<String> {
+        None
+    }
 }
 
 /// Why a request to a store failed. No text holds a credential.

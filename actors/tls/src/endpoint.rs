@@ -92,6 +92,15 @@ impl Credentials {
         self.connector_with(ServerVerifier { trust, checks_host: false, accepts_any: true })
     }
 
+    /// Configures a client that trusts no certificate, and so reads no CAs.
+    ///
+    /// # Errors
+    /// A setting cannot be honoured.
+    pub fn connector_without_trust(&self) -> Result<Connector, ConfigError> {
+        let trust = Arc::new(Trust::new(Vec::new()));
+        self.connector_with(ServerVerifier { trust, checks_host: true, accepts_any: false })
+    }
+
     fn connector_with(&self, verifier: ServerVerifier) -> Result<Connector, ConfigError> {
         let settings = &self.settings;
         let builder = ClientConfig::builder_with_provider(provider(settings)?)
@@ -138,6 +147,12 @@ impl Acceptor {
 }
 
 impl Connector {
+    /// The configuration, for a library that performs its own handshakes.
+    #[must_use]
+    pub fn config(&self) -> ClientConfig {
+        ClientConfig::clone(&self.config)
+    }
+
     /// Performs a handshake with `host`. The caller limits the time.
     ///
     /// In TLS 1.3 the server checks the client's certificate last, so its rejection arrives as an

@@ -2,7 +2,7 @@
 
 use std::{fmt, io};
 
-use rustls::{AlertDescription, CertificateError, Error};
+use rustls::{AlertDescription, CertificateError, Error, InvalidMessage};
 
 /// Why TLS cannot be set up. It never contains a password or a key.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -35,6 +35,23 @@ pub enum HandshakeError {
     Rejected(Error),
     /// The network failed.
     Io(io::Error),
+}
+
+impl HandshakeError {
+    /// Recognises the failed handshake of a library that uses [`Connector::config`].
+    ///
+    /// [`Connector::config`]: crate::Connector::config
+    #[must_use]
+    pub fn of_library(error: &(dyn std::error::Error + 'static)) -> Option<Self> {
+        // `source` skips the error that an `io::Error` wraps.
+        match error.downcast_ref::<io::Error>() {
+            Some(outer) => Self::of_library(outer.get_ref()?),
+            None => Some(match error.downcast_ref::<Error>()? {
+                Error::InvalidMessage(InvalidMessage::InvalidContentType) => Self::NotTls,
+                other => Self::Rejected(other.clone()),
+            }),
+        }
+    }
 }
 
 impl From<io::Error> for HandshakeError {

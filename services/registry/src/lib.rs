@@ -36,6 +36,8 @@ pub use ottla_schema::{
     Definition, Format, Framed, JsonStyle, Part, Reference, Schema, SchemaError, SchemaId, budget,
 };
 pub use registry::{Registry, SubjectVersion};
+#[doc(hidden)]
+pub use remote::split_login;
 pub use rights::{Operation, Rights};
 pub use state::Skipped;
 pub use validation::Checker;

@@ -36,6 +36,16 @@ pub(crate) struct Server {
     authorization: Option<Secret>,
 }
 
+/// Splits a registry's URL into the URL without a login, and the decoded `NAME:PASSWORD`.
+#[must_use]
+pub fn split_login(url: &str) -> Option<(String, Option<String>)> {
+    // The login comes off before the URL is parsed, because an API secret may have a plain slash.
+    let (scheme @ ("http" | "https"), rest) = url.trim().split_once("://")? else { return None };
+    let (login, address) = rest.rsplit_once('@').map_or((None, rest), |it| (Some(it.0), it.1));
+    let login = login.map(|it| percent_decode_str(it).decode_utf8_lossy().into_owned());
+    Some((format!("{scheme}://{address}"), login))
+}
+
 impl Remote {
     pub(crate) fn new(properties: &BTreeMap<&str, &str>) -> Result<Self> {
         let get =
@@ -56,12 +66,10 @@ impl Remote {
             tls.extend(shared.map(|(key, value)| ((*key).to_owned(), Secret::new(*value))));
         }
         let servers = properties.get(URL).unwrap_or(&"").split(',').map(|url| {
-            let Some((scheme @ ("http" | "https"), rest)) = url.trim().split_once("://") else {
+            let Some((url, login)) = split_login(url) else {
                 return fail(BAD_REQUEST, format!("{URL} must start with http:// or https://"));
             };
-            let login = rest.rsplit_once('@');
-            let url = format!("{scheme}://{}", login.map_or(rest, |(_, address)| address));
-            let own = login.map(|(info, _)| basic(&Vec::from_iter(percent_decode_str(info))));
+            let own = login.map(|login| basic(login.as_bytes()));
             let endpoint =
                 HttpEndpoint::new(URL, &url, &tls).map_err(|it| error(BAD_REQUEST, it))?;
             let authorization = own.or(configured.clone()).map(Secret::new);

@@ -10,6 +10,7 @@ use ottla_client::{Admin, ClientConfig, HttpEndpoint, Route};
 use ottla_metadata::reports::HttpReport;
 use ottla_sasl::Secret;
 use serde_json::Value;
+use url::Url;
 
 use super::Properties;
 
@@ -101,10 +102,12 @@ impl HttpServer {
         let mut brokers = Vec::from_iter(addresses.map(str::to_owned));
         let listeners = get("/api/listeners").await;
         for listener in listeners.as_array().into_iter().flatten() {
-            let Some((_, host, port)) = listener.as_str().and_then(origin) else { continue };
-            brokers.push(format!("{host}:{port}"));
+            // A listener is no URL: its name may have an underscore, and its host may be empty.
+            let address = listener.as_str().and_then(|it| it.split_once("://")?.1.rsplit_once(':'));
+            let Some((host, port)) = address else { continue };
+            brokers.push(format!("{}:{port}", one_name_for_loopback(host)));
             // The broker may not know the name by which its host was reached.
-            brokers.extend(origin(&self.url).map(|(_, host, _)| format!("{host}:{port}")));
+            brokers.extend(origin(&self.url).map(|it| format!("{}:{port}", it.host)));
         }
         brokers
     }
@@ -152,16 +155,30 @@ pub async fn find_report(
     tokio::time::timeout(TIMEOUT, find).await.ok()?
 }
 
-/// The scheme, host and port of a URL, with one name for all loopback addresses.
-pub fn origin(url: &str) -> Option<(&str, &str, &str)> {
-    let (scheme, rest) = url.split_once("://").filter(|_| !url.contains(','))?;
-    let authority = rest.split('/').next()?;
-    let (host, port) = authority.rsplit_once(':').unwrap_or((authority, ""));
+/// The server that a URL names.
+#[derive(Debug, PartialEq, Eq)]
+pub struct Origin {
+    /// The scheme, in lower case.
+    pub scheme: String,
+    /// The host, with one name for all loopback addresses.
+    pub host: String,
+    /// The port, also if it is the default of the scheme.
+    pub port: Option<u16>,
+}
+
+/// The server of a URL; `None` for other text, such as a list of URLs.
+pub fn origin(url: &str) -> Option<Origin> {
+    let url = Url::parse(url).ok().filter(|_| !url.contains(','))?;
+    let host = one_name_for_loopback(url.host_str()?).to_owned();
+    Some(Origin { scheme: url.scheme().to_owned(), host, port: url.port_or_known_default() })
+}
+
+fn one_name_for_loopback(host: &str) -> &str {
     let address = host.trim_matches(['[', ']']).parse::<IpAddr>();
-    Some((scheme, if address.is_ok_and(|it| it.is_loopback()) { "localhost" } else { host }, port))
+    if address.is_ok_and(|it| it.is_loopback()) { "localhost" } else { host }
 }
 
 /// Whether no network can read a password that is sent to `url`.
 pub fn is_private(url: &str) -> bool {
-    matches!(origin(url), Some(("https", ..) | (_, "localhost", _)))
+    origin(url).is_some_and(|it| it.scheme == "https" || it.host == "localhost")
 }

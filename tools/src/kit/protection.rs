@@ -167,8 +167,8 @@ async fn judge(target: &Identity, known: &Identity, is_current: bool) -> Verdict
 
 /// Whether `HOST:PORT` or a URL names the machine on which it is used.
 fn is_loopback(address: &str) -> bool {
-    let as_url = format!("kafka://{address}");
-    origin(address).or(origin(&as_url)).is_some_and(|it| it.1.eq_ignore_ascii_case("localhost"))
+    let server = origin(address).or_else(|| origin(&format!("kafka://{address}")));
+    server.is_some_and(|it| it.host.eq_ignore_ascii_case("localhost"))
 }
 
 /// A target, with what it says about its cluster.

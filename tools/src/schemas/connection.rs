@@ -91,22 +91,14 @@ pub(super) fn targets(given: &ParsedArgs) -> Result<Vec<Target>, Stop> {
         }
     }
     for url in urls.unwrap_or_default().split(',') {
-        let (url, login) = split_login(url.trim());
-        let basic = login.or(settings.get(USER_INFO)).map(basic_authorization);
+        // The command itself reports a URL that is invalid.
+        let Some((url, login)) = ottla_registry::split_login(url) else { continue };
+        let basic = login.as_deref().or(settings.get(USER_INFO)).map(basic_authorization);
         let bearer = settings.get("bearer.auth.token").map(|token| format!("Bearer {token}"));
         let server = HttpServer::new(&url, &settings, basic.or(bearer)).map_err(Stop::error)?;
         targets.push(Target::Http(Box::new(server)));
     }
     Ok(targets)
-}
-
-/// Takes `NAME:PASSWORD@` out of a URL.
-fn split_login(url: &str) -> (String, Option<&str>) {
-    let (scheme, rest) = url.split_once("://").unwrap_or(("http", url));
-    match rest.rsplit_once('@') {
-        Some((login, address)) => (format!("{scheme}://{address}"), Some(login)),
-        None => (format!("{scheme}://{rest}"), None),
-    }
 }
 
 /// The URL of a broker's REST API, if it is the `given` one, or if the user cannot do without it.

@@ -53,7 +53,7 @@ impl Keys {
     /// Loads the keys, and retries as the settings say if they come from a server.
     pub(super) async fn load(source: KeySource) -> Result<Self, ConfigError> {
         let endpoint = source.path.is_none().then(|| {
-            let endpoint = HttpEndpoint::new(&source.key, &source.url, &source.tls);
+            let endpoint = HttpEndpoint::of_document(&source.key, &source.url, &source.tls);
             endpoint.map_err(|error| ConfigError { key: error.key, reason: error.reason })
         });
         let deadline_ms = monotonic_ms().saturating_add(source.max_backoff_ms);

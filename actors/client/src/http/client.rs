@@ -1,37 +1,42 @@
-//! The HTTP/1.1 client, with its pool of connections. It follows no redirect, and time limits are
-//! its callers'.
+//! The client of one server: `reqwest` with our TLS settings. Time limits are its callers'.
 
 use std::collections::VecDeque;
 use std::convert::Infallible;
+use std::error::Error;
 use std::future::poll_fn;
+use std::iter::successors;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::task::{Context, Poll};
-use std::thread::{self, ThreadId};
 use std::time::Duration;
 
 use bytes::Bytes;
-use futures_util::future::LocalBoxFuture;
-use hyper::body::{Body, Frame, Incoming, SizeHint};
-use hyper::client::conn::http1::{SendRequest, handshake};
-use hyper::header::{HOST, PROXY_AUTHORIZATION};
+use futures_util::future::BoxFuture;
+use hyper::body::{Body, Frame, SizeHint};
 use hyper::{Method, Request, Response, StatusCode, Uri};
-use hyper_util::rt::TokioIo;
-use parking_lot::Mutex;
-use tokio::task::JoinSet;
-use tokio::time::Instant;
+use hyper_util::client::proxy::matcher::Matcher;
+use ottla_tls::{ConfigError, Connector, HandshakeError, TlsSettings};
+use reqwest::redirect::{Attempt, Policy};
+use reqwest::{Client, ClientBuilder};
+use url::{Host, Url};
 
-use super::connector::{Connector, HttpTcp, Origin};
-use super::proxy::Proxy;
 use crate::BoxError;
 use crate::security::SecurityError;
 
 const MAX_IDLE_CONNECTIONS: usize = 32;
 /// S3 closes a connection after 20 s without a request.
 const MAX_IDLE_TIME: Duration = Duration::from_secs(15);
+const MAX_REDIRECTS: usize = 5;
 /// hyper takes the next chunk of a body when it has room, which shows that an upload advances.
 const CHUNK_BYTES: usize = 64 << 10;
+
+/// Parses an `http:` or `https:` URL that has no user or password.
+#[must_use]
+pub fn web_url(text: &str) -> Option<Url> {
+    let is_web = |url: &Url| matches!(url.scheme(), "http" | "https");
+    Url::parse(text).ok().filter(|url| is_web(url) && !url.authority().contains('@'))
+}
 
 /// As an extension of a request, counts the bytes of its body and its response's as they move.
 #[derive(Clone, Debug, Default)]
@@ -43,125 +48,190 @@ impl HttpProgress {
     }
 }
 
-/// The client of one server. Its requests must run inside a `LocalSet`.
-pub struct HttpClient {
-    connector: Connector,
-    idle: Mutex<Vec<Connection>>,
+/// Whether a client follows redirects.
+#[derive(Clone, Copy, PartialEq)]
+pub(super) enum Redirects {
+    Returned,
+    /// Only for requests without credentials. None leads from HTTPS to HTTP.
+    Followed,
 }
 
-/// Dropping it closes the socket.
-struct Connection {
-    sender: SendRequest<RequestBody>,
-    _driver: JoinSet<hyper::Result<()>>,
-    /// The driver's thread. Other threads do not use the connection, because that one may stop.
-    thread: ThreadId,
-    /// The proxy that forwards each request, if the connection is neither direct nor a tunnel.
-    forwarder: Option<Arc<Proxy>>,
-    last_used: Instant,
+/// The client of one server.
+pub struct HttpClient {
+    client: Client,
+    server: Url,
+    /// The server's proxy, without its login.
+    proxy: Option<Uri>,
 }
 
 impl HttpClient {
     /// Prepares requests to the scheme, host and port of `url`, with the proxy variables. Without a
     /// trust store among the `ssl.*` properties in `tls`, HTTPS trusts the system's authorities.
+    /// The client follows no redirect.
     ///
     /// # Errors
     /// A property is invalid, or a store cannot be read.
-    pub fn new(url: &Uri, tls: &[(&str, &str)]) -> Result<Self, SecurityError> {
-        let origin = Origin::of(url);
-        let proxy = Proxy::select(&origin, &|name| std::env::var(name).ok());
-        Connector::new(origin, tls, proxy, Arc::new(HttpTcp)).map(Self::with_connector)
+    pub fn new(url: &Url, tls: &[(&str, &str)]) -> Result<Self, SecurityError> {
+        Self::with_redirects(url, tls, Redirects::Returned)
     }
 
-    pub(super) fn with_connector(connector: Connector) -> Self {
-        Self { connector, idle: Mutex::default() }
+    pub(super) fn with_redirects(
+        url: &Url,
+        tls: &[(&str, &str)],
+        redirects: Redirects,
+    ) -> Result<Self, SecurityError> {
+        // reqwest reads the same variables, but does not tell which proxy it has chosen.
+        let origin: Uri = url.origin().ascii_serialization().parse().unwrap_or_default();
+        let proxy = Matcher::from_system().intercept(&origin).map(|it| it.uri().clone());
+        let is_usable =
+            matches!(proxy.as_ref().and_then(Uri::scheme_str), None | Some("http" | "https"));
+        if !is_usable {
+            tracing::warn!(server = %origin, "not an http:// or https:// proxy: ignoring it");
+        }
+        let (builder, proxy) = match is_usable && !is_local(url) {
+            true => (Client::builder(), proxy),
+            false => (Client::builder().no_proxy(), None),
+        };
+        Self::build(builder, proxy, url, tls, redirects)
+    }
+
+    /// `builder` sends the requests for `url` through `proxy`.
+    pub(super) fn build(
+        builder: ClientBuilder,
+        proxy: Option<Uri>,
+        url: &Url,
+        tls: &[(&str, &str)],
+        redirects: Redirects,
+    ) -> Result<Self, SecurityError> {
+        let connector = if url.scheme() == "https" || redirects == Redirects::Followed {
+            connector(tls, true)
+        } else {
+            connector(&[], proxy.as_ref().and_then(Uri::scheme_str) == Some("https"))
+        };
+        let policy = match redirects {
+            Redirects::Returned => Policy::none(),
+            Redirects::Followed => Policy::custom(|attempt: Attempt<'_>| {
+                match refuse_redirect(attempt.previous(), attempt.url()) {
+                    Some(reason) => attempt.error(reason),
+                    None => attempt.follow(),
+                }
+            }),
+        };
+        let client = builder
+            .tls_backend_preconfigured(connector?.config())
+            .redirect(policy)
+            // The query of a URL may hold a secret.
+            .referer(false)
+            // A host program may have turned on the features for this.
+            .no_decompression()
+            .pool_max_idle_per_host(MAX_IDLE_CONNECTIONS)
+            .pool_idle_timeout(MAX_IDLE_TIME)
+            .build()
+            .map_err(|error| SecurityError::new("HTTP client", cause(error)))?;
+        Ok(Self { client, server: url.clone(), proxy })
     }
 
     /// The server's `host:port`, for messages.
     pub fn address(&self) -> String {
-        self.connector.origin.to_string()
+        let port = self.server.port_or_known_default().unwrap_or_default();
+        format!("{}:{port}", self.server.host_str().unwrap_or_default())
+    }
+
+    /// Names the proxy, if requests go through one, and says how to bypass it.
+    pub fn proxy_advice(&self) -> Option<String> {
+        let (proxy, host) = (self.proxy.as_ref()?.authority()?, self.server.host_str()?);
+        let host = host.trim_matches(['[', ']']);
+        Some(format!("requests go through the proxy {proxy}: to bypass it, add {host} to NO_PROXY"))
+    }
+
+    /// Appends the [advice](Self::proxy_advice) to the reason for a failure.
+    pub fn with_proxy_advice(&self, reason: impl std::fmt::Display) -> String {
+        self.proxy_advice().map_or_else(|| reason.to_string(), |it| format!("{reason} ({it})"))
     }
 
     /// Sends a request to the path and query of its URI. Its body is the concatenation of the
-    /// parts. The server may get it twice, if it closes a pooled connection without a response.
+    /// parts.
     ///
     /// # Errors
-    /// Why there is no response.
+    /// Why there is no response. The text holds no URL, which may have a secret.
     pub fn send(
         &self,
         request: Request<Vec<Bytes>>,
-    ) -> LocalBoxFuture<'_, Result<Response<HttpBody<'_>>, BoxError>> {
-        Box::pin(async move {
-            // A server may close an idle connection just as the request is sent.
-            if let Some(connection) = self.take_idle()
-                && let Ok(response) = self.exchange(connection, request.clone()).await
-            {
-                return Ok(response);
-            }
-            self.exchange(self.connect().await?, request).await
-        })
-    }
-
-    fn take_idle(&self) -> Option<Connection> {
-        let mut idle = self.idle.lock();
-        idle.retain(|it| !it.sender.is_closed() && it.last_used.elapsed() < MAX_IDLE_TIME);
-        let index = idle.iter().rposition(|it| it.thread == thread::current().id())?;
-        Some(idle.remove(index))
-    }
-
-    fn put_idle(&self, connection: Connection) {
-        let mut idle = self.idle.lock();
-        if idle.len() < MAX_IDLE_CONNECTIONS {
-            idle.push(Connection { last_used: Instant::now(), ..connection });
-        }
-    }
-
-    async fn connect(&self) -> Result<Connection, BoxError> {
-        let route = self.connector.connect().await?;
-        let (sender, connection) = handshake(TokioIo::new(route.stream)).await?;
-        let mut driver = JoinSet::new();
-        driver.spawn_local(connection);
-        Ok(Connection {
-            sender,
-            _driver: driver,
-            thread: thread::current().id(),
-            forwarder: route.forwarder,
-            last_used: Instant::now(),
-        })
-    }
-
-    async fn exchange(
-        &self,
-        mut connection: Connection,
-        request: Request<Vec<Bytes>>,
-    ) -> Result<Response<HttpBody<'_>>, BoxError> {
+    ) -> BoxFuture<'_, Result<Response<HttpBody>, BoxError>> {
         let (mut head, mut parts) = request.into_parts();
-        let authority = self.connector.origin.authority();
-        head.headers.entry(HOST).or_insert(authority.parse()?);
-        head.uri = head.uri.path_and_query().cloned().map(Uri::from).unwrap_or_default();
-        if let Some(proxy) = &connection.forwarder {
-            head.uri = format!("http://{authority}{}", head.uri).parse()?;
-            if let Some(login) = &proxy.authorization {
-                head.headers.insert(PROXY_AUTHORIZATION, login.expose().parse()?);
+        Box::pin(async move {
+            let mut url = self.server.clone();
+            url.set_path(head.uri.path());
+            url.set_query(head.uri.query());
+            let progress: HttpProgress = head.extensions.remove().unwrap_or_default();
+            // Even an empty body gets a Content-Length, which a GET should lack (RFC 9110, 8.6).
+            parts.retain(|part| !part.is_empty());
+            if parts.is_empty() && head.method != Method::GET {
+                parts.push(Bytes::new());
             }
+            let mut request = self.client.request(head.method, url).headers(head.headers);
+            if !parts.is_empty() {
+                let body = RequestBody { parts: parts.into(), progress: progress.clone() };
+                request = request.body(reqwest::Body::wrap(body));
+            }
+            let response = request.send().await.map_err(|it| self.with_proxy_advice(cause(it)))?;
+            if self.proxy.is_some()
+                && response.status() == StatusCode::PROXY_AUTHENTICATION_REQUIRED
+            {
+                return Err(self.with_proxy_advice("proxy authorization required").into());
+            }
+            let response = Response::<reqwest::Body>::from(response);
+            Ok(response.map(|incoming| HttpBody { incoming, progress }))
+        })
+    }
+}
+
+/// Reads no certificates unless the client `needs_trust`.
+fn connector(tls: &[(&str, &str)], needs_trust: bool) -> Result<Connector, ConfigError> {
+    let settings = TlsSettings::collect(|key| {
+        let (_, value) = tls.iter().rfind(|(name, _)| *name == key)?;
+        Some((key.to_owned(), *value))
+    });
+    let credentials = settings.read_files()?.decode()?;
+    if needs_trust { credentials.connector() } else { credentials.connector_without_trust() }
+}
+
+/// Whether a proxy would take the host for another machine than this process does.
+pub(super) fn is_local(url: &Url) -> bool {
+    match url.host() {
+        Some(Host::Domain(name)) => {
+            name.trim_end_matches('.').rsplit('.').next() == Some("localhost")
         }
-        // Even an empty body gets a Content-Length, which a GET should lack (RFC 9110, 8.6).
-        parts.retain(|part| !part.is_empty());
-        if parts.is_empty() && head.method != Method::GET {
-            parts.push(Bytes::new());
+        Some(Host::Ipv4(it)) => it.is_loopback() || it.is_unspecified() || it.is_link_local(),
+        Some(Host::Ipv6(it)) => {
+            // Over IPv6, AWS serves a machine's credentials in fd00:ec2::/32.
+            it.to_canonical().is_loopback()
+                || it.is_unspecified()
+                || it.is_unicast_link_local()
+                || it.segments().starts_with(&[0xfd00, 0xec2])
         }
-        let progress: HttpProgress = head.extensions.remove().unwrap_or_default();
-        let body = RequestBody { parts: parts.into(), progress: progress.clone() };
-        let is_short = body.size_hint().lower() <= CHUNK_BYTES as u64;
-        connection.sender.ready().await?;
-        let response = connection.sender.send_request(Request::from_parts(head, body)).await?;
-        if let Some(proxy) = &connection.forwarder
-            && response.status() == StatusCode::PROXY_AUTHENTICATION_REQUIRED
-        {
-            return Err(proxy.refusal(response.status()));
-        }
-        // After an error the server may not read the rest of a long request.
-        let pool = (is_short || response.status().is_success()).then_some(self);
-        Ok(response.map(|incoming| HttpBody { incoming, progress, connection, pool }))
+        None => false,
+    }
+}
+
+/// Why the redirect to `next` is not followed. `previous` begins with the first request.
+pub(super) fn refuse_redirect(previous: &[Url], next: &Url) -> Option<String> {
+    if previous.len() > MAX_REDIRECTS {
+        return Some(format!("more than {MAX_REDIRECTS} redirects"));
+    }
+    let is_safe = next.scheme() == "https" || previous.iter().all(|it| it.scheme() == "http");
+    let origin = next.origin().ascii_serialization();
+    (!is_safe).then(|| format!("it redirects to {origin}, which does not use HTTPS"))
+}
+
+/// The innermost cause, because the outer errors only say which step has failed.
+fn cause(error: reqwest::Error) -> String {
+    let error = error.without_url();
+    let outermost: &(dyn Error + 'static) = &error;
+    let causes = || successors(Some(outermost), |&it| it.source());
+    match causes().find_map(HandshakeError::of_library) {
+        Some(handshake) => handshake.to_string(),
+        None => causes().last().unwrap_or(outermost).to_string(),
     }
 }
 
@@ -196,23 +266,15 @@ impl Body for RequestBody {
 }
 
 /// The body of a response. Its connection returns to the pool only if it is read to its end.
-pub struct HttpBody<'a> {
-    incoming: Incoming,
+pub struct HttpBody {
+    incoming: reqwest::Body,
     progress: HttpProgress,
-    connection: Connection,
-    /// `None` if the connection must not be used again.
-    pool: Option<&'a HttpClient>,
 }
 
-impl HttpBody<'_> {
+impl HttpBody {
     /// The length in bytes, if the server has declared it.
     pub fn length(&self) -> Option<usize> {
         self.incoming.size_hint().exact().and_then(|it| usize::try_from(it).ok())
-    }
-
-    /// Names the proxy, if the response may be its own and not the server's.
-    pub fn proxy(&self) -> Option<String> {
-        self.connection.forwarder.as_ref().map(ToString::to_string)
     }
 
     /// Writes the body to `output`, which keeps what was read before an error.
@@ -221,21 +283,18 @@ impl HttpBody<'_> {
     /// The body ends early, or is longer than `max_bytes`.
     pub async fn read_into(
         mut self,
-        output: &mut dyn std::io::Write,
+        output: &mut (dyn std::io::Write + Send),
         max_bytes: usize,
     ) -> Result<(), BoxError> {
         let mut length = 0;
         while let Some(frame) = poll_fn(|cx| Pin::new(&mut self.incoming).poll_frame(cx)).await {
-            let data = frame?.into_data().unwrap_or_default();
+            let data = frame.map_err(cause)?.into_data().unwrap_or_default();
             self.progress.add(data.len());
             output.write_all(&data)?;
             length += data.len();
             if length > max_bytes {
                 return Err(format!("the response is longer than {max_bytes} bytes").into());
             }
-        }
-        if let Some(pool) = self.pool {
-            pool.put_idle(self.connection);
         }
         Ok(())
     }

@@ -1,114 +1,115 @@
-//! Tests of the pool and the routes, on a network in memory.
+//! Tests of requests, redirects and proxies, against scripted servers on loopback.
 
 use std::io;
-use std::net::IpAddr;
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
-use futures_util::future::LocalBoxFuture;
 use hyper::Request;
 use parking_lot::Mutex;
-use tokio::io::{AsyncReadExt, AsyncWriteExt, duplex};
+use reqwest::{Client, Proxy};
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::TcpListener;
+use url::Url;
 
-use super::connector::{Connector, Origin};
-use super::proxy::Proxy;
-use super::{HttpClient, HttpEndpoint, HttpProgress};
-use crate::{BoxError, ByteStream, Transport};
+use super::client::{Redirects, is_local, refuse_redirect};
+use super::{HttpClient, HttpEndpoint, HttpProgress, web_url};
+use crate::BoxError;
 
 const OK: &str = "HTTP/1.1 200 OK\r\ncontent-length: 2\r\n\r\nok";
 
-/// Each connection gets the same responses, and is then closed.
-struct Network {
-    responses: Vec<&'static str>,
-    hosts: Mutex<Vec<String>>,
+/// Accepts one connection, answers its requests in turn, and closes it.
+struct Server {
+    address: SocketAddr,
     heads: Arc<Mutex<Vec<String>>>,
 }
 
-impl Transport for Network {
-    fn connect<'a>(
-        &'a self,
-        host: &'a str,
-        _: u16,
-    ) -> LocalBoxFuture<'a, io::Result<Box<dyn ByteStream>>> {
-        self.hosts.lock().push(host.to_owned());
-        let (client, mut server) = duplex(1024);
-        let responses = self.responses.clone();
-        let heads = Arc::clone(&self.heads);
+impl Server {
+    async fn start(responses: &[&str]) -> Self {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let server = Self { address: listener.local_addr().unwrap(), heads: Arc::default() };
+        let responses = Vec::from_iter(responses.iter().map(|it| (*it).to_owned()));
+        let heads = Arc::clone(&server.heads);
         tokio::task::spawn_local(async move {
+            let (mut stream, _) = listener.accept().await?;
+            drop(listener);
             for response in responses {
                 let mut head = String::new();
                 while !head.ends_with("\r\n\r\n") {
-                    head.push(char::from(server.read_u8().await?));
+                    head.push(char::from(stream.read_u8().await?));
                 }
                 heads.lock().push(head);
-                server.write_all(response.as_bytes()).await?;
+                stream.write_all(response.as_bytes()).await?;
             }
-            io::Result::Ok(())
+            // Closing with unread input would reset the connection.
+            stream.shutdown().await?;
+            stream.read_to_end(&mut Vec::new()).await
         });
-        Box::pin(async move { Ok(Box::new(client) as Box<dyn ByteStream>) })
+        server
     }
 
-    fn resolve<'a>(&'a self, host: &'a str) -> LocalBoxFuture<'a, io::Result<Vec<IpAddr>>> {
-        let address = if host == "private.test" { [10, 0, 0, 1] } else { [192, 0, 2, 1] };
-        Box::pin(async move { Ok(vec![IpAddr::from(address)]) })
+    fn url(&self) -> String {
+        format!("http://{}", self.address)
+    }
+
+    fn client(&self) -> HttpClient {
+        HttpClient::new(&web_url(&self.url()).unwrap(), &[]).unwrap()
+    }
+
+    /// A client that has this server as its proxy for `url`, which is never resolved.
+    fn as_proxy_for(&self, url: &str) -> HttpClient {
+        let proxy = Proxy::all(format!("http://ann:p%40ss@{}", self.address)).unwrap();
+        let (builder, url) = (Client::builder().proxy(proxy), web_url(url).unwrap());
+        HttpClient::build(builder, self.url().parse().ok(), &url, &[], Redirects::Returned).unwrap()
+    }
+
+    fn head(&self, index: usize) -> String {
+        self.heads.lock()[index].clone()
     }
 }
 
-fn with_client(
-    url: &str,
-    responses: &[&'static str],
-    test: impl AsyncFnOnce(&HttpClient, &Network),
-) {
-    let responses = responses.to_vec();
-    let network = Arc::new(Network { responses, hosts: Mutex::default(), heads: Arc::default() });
-    let origin = Origin::of(&url.parse().unwrap());
-    let environment = |name: &str| (name == "ALL_PROXY").then(|| "ann:p%40ss@proxy:1".to_owned());
-    let proxy = Proxy::select(&origin, &environment);
-    let connector = Connector::new(origin, &[], proxy, network.clone()).unwrap();
-    actix_rt::System::new().block_on(test(&HttpClient::with_connector(connector), &network));
+fn run(test: impl Future<Output = ()>) {
+    actix_rt::System::new().block_on(test);
 }
 
 async fn call(client: &HttpClient, method: &str) -> Result<Vec<u8>, BoxError> {
-    let request = Request::builder().method(method).uri("/a?b").body(Vec::new())?;
+    let request = Request::builder().method(method).uri("/a?secret").body(Vec::new())?;
     let mut body = Vec::new();
     client.send(request).await?.into_body().read_into(&mut body, 10).await?;
     Ok(body)
 }
 
+fn redirect_to(url: &str) -> String {
+    format!("HTTP/1.1 307 Moved\r\nlocation: {url}\r\ncontent-length: 0\r\n\r\n")
+}
+
 #[test]
 fn an_empty_post_has_a_content_length_but_a_get_has_none() {
-    with_client("http://localhost", &[OK], async |client, network| {
-        for method in ["POST", "GET"] {
-            call(client, method).await.unwrap();
+    run(async {
+        for (method, has_length) in [("POST", true), ("GET", false)] {
+            let server = Server::start(&[OK]).await;
+            assert_eq!(call(&server.client(), method).await.unwrap(), b"ok");
+            assert!(server.head(0).starts_with(&format!("{method} /a?secret HTTP/1.1\r\n")));
+            assert_eq!(server.head(0).contains("content-length: 0"), has_length);
         }
-        assert!(network.heads.lock()[0].contains("content-length: 0"));
-        assert_eq!(network.heads.lock()[1], "GET /a?b HTTP/1.1\r\nhost: localhost\r\n\r\n");
     });
 }
 
 #[test]
-fn a_connection_is_reused_and_replaced_when_the_server_closes_it() {
-    with_client("http://localhost", &[OK, OK, ""], async |client, network| {
-        for _ in 0..4 {
-            assert_eq!(call(client, "POST").await.unwrap(), b"ok");
+fn a_missing_truncated_or_oversized_response_fails_without_its_url() {
+    run(async {
+        for response in ["", &OK[..OK.len() - 1], "HTTP/1.1 200 OK\r\n\r\nmore than ten bytes"] {
+            let error = call(&Server::start(&[response]).await.client(), "GET").await.unwrap_err();
+            assert!(!error.to_string().contains("secret"), "{error}");
         }
-        assert_eq!(network.hosts.lock().len(), 2);
     });
-}
-
-#[test]
-fn a_truncated_or_oversized_body_fails() {
-    for response in [&OK[..OK.len() - 1], "HTTP/1.1 200 OK\r\n\r\nmore than ten bytes"] {
-        with_client("http://localhost", &[response], async |client, _| {
-            assert!(call(client, "GET").await.is_err());
-        });
-    }
 }
 
 #[test]
 fn progress_counts_both_bodies() {
-    with_client("http://localhost", &[OK, OK], async |client, _| {
+    run(async {
+        let client = Server::start(&[OK]).await.client();
         let progress = HttpProgress::default();
         let request = Request::put("/").extension(progress.clone()).body(vec![Bytes::from("abc")]);
         let response = client.send(request.unwrap()).await.unwrap();
@@ -118,41 +119,84 @@ fn progress_counts_both_bodies() {
 }
 
 #[test]
-fn the_proxy_forwards_plain_requests_except_to_a_private_network() {
-    for (url, host, line) in [
-        ("http://public.test:9", "proxy", "GET http://public.test:9/a?b "),
-        ("http://private.test", "10.0.0.1", "GET /a?b "),
-    ] {
-        with_client(url, &[OK], async |client, network| {
-            call(client, "GET").await.unwrap();
-            let head = network.heads.lock().remove(0);
-            assert_eq!(*network.hosts.lock(), [host]);
-            assert!(head.starts_with(line), "{head}");
-            assert_eq!(head.contains("Basic YW5uOnBAc3M="), host == "proxy", "{head}");
-        });
-    }
+fn a_proxy_gets_plain_requests_with_its_login_also_for_a_private_address() {
+    run(async {
+        let proxy = Server::start(&[OK]).await;
+        call(&proxy.as_proxy_for("http://10.0.0.1:9"), "GET").await.unwrap();
+        let head = proxy.head(0);
+        assert!(head.starts_with("GET http://10.0.0.1:9/a?secret "), "{head}");
+        assert!(head.contains("Basic YW5uOnBAc3M="), "{head}");
+    });
 }
 
 #[test]
-fn a_refusal_names_the_proxy_without_its_login() {
-    for (url, line) in [("https://s.test", "CONNECT s.test:443 "), ("http://s.test", "GET ")] {
-        with_client(url, &["HTTP/1.1 407 No\r\n\r\n"], async |client, network| {
-            let error = call(client, "GET").await.unwrap_err().to_string();
-            assert!(error.starts_with("the proxy proxy:1 from ALL_PROXY responded with 407"));
-            assert!(network.heads.lock()[0].starts_with(line));
-        });
+fn a_refusal_names_the_proxy_and_the_remedy_but_no_login() {
+    run(async {
+        for (url, line) in [("https://s.test", "CONNECT s.test:443 "), ("http://s.test", "GET ")] {
+            let proxy = Server::start(&["HTTP/1.1 407 No\r\n\r\n"]).await;
+            let error = call(&proxy.as_proxy_for(url), "GET").await.unwrap_err().to_string();
+            let expected = format!(
+                "proxy authorization required (requests go through the proxy {}: to bypass it, \
+                 add s.test to NO_PROXY)",
+                proxy.address
+            );
+            assert!(error.ends_with(&expected), "{error}");
+            assert!(proxy.head(0).starts_with(line));
+        }
+    });
+}
+
+/// Only compares text: nothing is resolved or connected.
+#[test]
+fn loopback_and_link_local_servers_have_no_proxy() {
+    let is_local = |host| is_local(&web_url(&format!("http://{host}:9")).unwrap());
+    for host in ["LocalHost", "127.0.0.2", "[::1]", "0.0.0.0", "169.254.1.1", "[fe80::1]"] {
+        assert!(is_local(host), "{host}");
     }
+    assert!(!["localhost.test", "notlocalhost", "10.0.0.1"].into_iter().any(is_local));
 }
 
 #[test]
-fn an_endpoint_sends_a_user_agent() {
-    let network =
-        Arc::new(Network { responses: vec![OK], hosts: Mutex::default(), heads: Arc::default() });
-    let mut endpoint = HttpEndpoint::new("url", "http://private.test", &[]).unwrap();
-    let origin = Origin::of(&endpoint.uri);
-    let proxy = Proxy::select(&origin, &|_: &str| None);
-    let connector = Connector::new(origin, &[], proxy, network.clone()).unwrap();
-    endpoint.client = HttpClient::with_connector(connector);
-    actix_rt::System::new().block_on(endpoint.get()).unwrap();
-    assert!(network.heads.lock()[0].to_lowercase().contains("user-agent: ottla"));
+fn a_document_is_found_behind_a_redirect_without_a_referer() {
+    run(async {
+        let target = Server::start(&[OK]).await;
+        let moved = Server::start(&[&redirect_to(&target.url())]).await;
+        let url = format!("{}/keys?secret", moved.url());
+        assert_eq!(
+            HttpEndpoint::of_document("url", &url, &[]).unwrap().get().await.unwrap(),
+            b"ok"
+        );
+        assert!(target.head(0).contains("user-agent: ottla") && !target.head(0).contains("secret"));
+    });
+}
+
+#[test]
+fn credentials_follow_no_redirect() {
+    run(async {
+        let target = Server::start(&[OK]).await;
+        let moved = Server::start(&[&redirect_to(&target.url())]).await;
+        let endpoint = HttpEndpoint::new("url", &moved.url(), &[]).unwrap();
+        let response = endpoint.request("GET", "", &[("authorization", "a")], String::new(), 9);
+        assert_eq!(response.await.unwrap().status, 307);
+        assert!(target.heads.lock().is_empty());
+    });
+}
+
+#[test]
+fn redirects_are_limited_and_never_leave_https() {
+    let [plain, secure] = ["http://a/?secret", "https://a/"].map(|it| Url::parse(it).unwrap());
+    assert_eq!(refuse_redirect(std::slice::from_ref(&plain), &secure), None);
+    let reason = refuse_redirect(&[plain.clone(), secure.clone()], &plain).unwrap();
+    assert_eq!(reason, "it redirects to http://a, which does not use HTTPS");
+    assert!(refuse_redirect(&vec![secure.clone(); 6], &secure).is_some());
+}
+
+#[test]
+fn a_name_of_dots_does_not_reach_the_parent() {
+    run(async {
+        let server = Server::start(&[OK]).await;
+        let endpoint = HttpEndpoint::new("url", &server.url(), &[]).unwrap();
+        assert!(endpoint.request("DELETE", "/config/.", &[], String::new(), 9).await.is_err());
+        assert!(server.heads.lock().is_empty());
+    });
 }

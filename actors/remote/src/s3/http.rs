@@ -16,10 +16,9 @@ use object_store::ClientOptions;
 use object_store::client::{
     HttpConnector, HttpError, HttpErrorKind, HttpRequest, HttpResponse, HttpService,
 };
-use ottla_client::{BoxError, HttpBody, HttpClient};
+use ottla_client::{BoxError, HttpBody, HttpClient, web_url};
 use ottla_log::storage::BufferPool;
 use parking_lot::Mutex;
-use tokio::task::JoinSet;
 
 use crate::StoreError;
 
@@ -54,7 +53,7 @@ impl From<StoreError> for Failure {
     }
 }
 
-/// The clients of the store and of the source of credentials. Requests must run in a `LocalSet`.
+/// The clients of the store and of the source of credentials.
 #[derive(Clone)]
 pub(super) struct Clients {
     /// The file with the trusted authorities, if they are not the system's.
@@ -73,6 +72,13 @@ impl Clients {
         Self { authorities: authorities.map(str::to_owned), by_origin: Arc::default() }
     }
 
+    /// The [advice](HttpClient::proxy_advice) for each server that has a proxy.
+    pub(super) fn proxy_advice(&self) -> Option<String> {
+        let clients = self.by_origin.lock();
+        let advice = Vec::from_iter(clients.values().filter_map(|it| it.proxy_advice()));
+        (!advice.is_empty()).then(|| advice.join("; "))
+    }
+
     fn client(&self, url: &Uri) -> Result<Arc<HttpClient>, StoreError> {
         let scheme = url.scheme_str().unwrap_or_default();
         let origin = format!("{scheme}://{}", url.authority().map_or("", |it| it.as_str()));
@@ -80,14 +86,15 @@ impl Clients {
         if let Some(client) = clients.get(&origin) {
             return Ok(Arc::clone(client));
         }
-        let authorities = self.authorities.as_deref().filter(|_| scheme != "http");
-        let tls = authorities.map(|path| ("ssl.ca.location", path));
-        let client = HttpClient::new(url, tls.as_slice())
+        let invalid = "an AWS_* variable has a URL that is not HTTP, or that has a password";
+        let url = web_url(&origin).ok_or_else(|| StoreError::Refused(invalid.to_owned()))?;
+        let tls = self.authorities.as_deref().map(|path| ("ssl.ca.location", path));
+        let client = HttpClient::new(&url, tls.as_slice())
             .map_err(|error| StoreError::Refused(format!("check AWS_CA_BUNDLE: {error}")))?;
         Ok(Arc::clone(clients.entry(origin).or_insert(Arc::new(client))))
     }
 
-    async fn exchange(self, request: HttpRequest) -> Result<Response<Bytes>, Failure> {
+    async fn exchange(&self, request: HttpRequest) -> Result<Response<Bytes>, Failure> {
         let url = request.uri().clone();
         let client = self.client(&url)?;
         let failed = |error: BoxError| {
@@ -97,19 +104,13 @@ impl Clients {
         };
         let request = convert(request).await.map_err(failed)?;
         let (head, body) = client.send(request).await.map_err(failed)?.into_parts();
-        let proxy = body.proxy();
+        // Through a tunnel, every response is the store's own.
+        let proxy = client.proxy_advice().filter(|_| url.scheme_str() == Some("http"));
         let body = read(body).await.map_err(failed)?;
         match head.status.is_success() {
             true => Ok(Response::from_parts(head, body)),
             false => Err(explain(head.status, &body, url.path(), proxy)),
         }
-    }
-
-    /// Runs an exchange as a local task, because a transport's streams are not `Send`.
-    fn spawn(&self, request: HttpRequest) -> JoinSet<Result<Response<Bytes>, Failure>> {
-        let mut task = JoinSet::new();
-        task.spawn_local(self.clone().exchange(request));
-        task
     }
 }
 
@@ -122,12 +123,10 @@ impl HttpConnector for Clients {
 #[async_trait]
 impl HttpService for Clients {
     async fn call(&self, request: HttpRequest) -> Result<HttpResponse, HttpError> {
-        let failure = match self.spawn(request).join_next().await.and_then(Result::ok) {
-            Some(Ok(response)) => return Ok(response.map(Into::into)),
-            Some(Err(failure)) => failure,
-            None => StoreError::Unavailable("the request failed".to_owned()).into(),
-        };
-        Err(HttpError::new(HttpErrorKind::Unknown, failure))
+        match self.exchange(request).await {
+            Ok(response) => Ok(response.map(Into::into)),
+            Err(failure) => Err(HttpError::new(HttpErrorKind::Unknown, failure)),
+        }
     }
 }
 
@@ -143,7 +142,7 @@ async fn convert(request: HttpRequest) -> Result<Request<Vec<Bytes>>, BoxError> 
     Ok(Request::from_parts(head, parts))
 }
 
-async fn read(body: HttpBody<'_>) -> Result<Bytes, BoxError> {
+async fn read(body: HttpBody) -> Result<Bytes, BoxError> {
     let length = body.length().unwrap_or(0).min(MAX_BODY_BYTES);
     if length >= LONG_BODY_BYTES
         && let Some(mut buffer) = BODIES.acquire(length)
@@ -157,13 +156,13 @@ async fn read(body: HttpBody<'_>) -> Result<Bytes, BoxError> {
 }
 
 /// Explains an error response by its code alone: the rest may repeat the access key and the token.
-fn explain(status: StatusCode, body: &[u8], path: &str, proxy: Option<String>) -> Failure {
+fn explain(status: StatusCode, body: &[u8], path: &str, proxy_advice: Option<String>) -> Failure {
     let body = String::from_utf8_lossy(body);
     let code = body.split_once("<Code>").and_then(|(_, rest)| rest.split_once('<'));
-    let code = match (code, proxy) {
+    let code = match (code, proxy_advice) {
         (Some((code, _)), _) => code,
-        (None, Some(proxy)) if matches!(status.as_u16(), 403 | 500..) => {
-            return StoreError::Unreachable(format!("{proxy} responded with {status}")).into();
+        (None, Some(advice)) if matches!(status.as_u16(), 400..=405 | 500..) => {
+            return StoreError::Unreachable(format!("HTTP status {status} ({advice})")).into();
         }
         (None, _) => status.canonical_reason().unwrap_or_default(),
     };
@@ -208,9 +207,9 @@ mod tests {
         for (body, cause) in [
             ("<Code>InvalidObjectState</Code>", "the object /b/packs/1 is archived"),
             ("<Code>AccessDenied</Code>", "access is denied"),
-            ("<html>", "the proxy responded with 403"),
+            ("<html>", "HTTP status 403 Forbidden (set NO_PROXY)"),
         ] {
-            let proxy = Some("the proxy".to_owned());
+            let proxy = Some("set NO_PROXY".to_owned());
             let failure = explain(StatusCode::FORBIDDEN, body.as_bytes(), "/b/packs/1", proxy);
             assert!(failure.to_string().starts_with(cause), "{failure}");
         }

@@ -33,6 +33,7 @@ type Job = BoxFuture<'static, ()>;
 pub(crate) struct S3Store {
     client: Arc<AmazonS3>,
     writer: Arc<Writer>,
+    clients: Clients,
     /// Empty, or with a slash at its end.
     prefix: String,
     jobs: mpsc::Sender<Job>,
@@ -52,17 +53,18 @@ impl S3Store {
         settings: Option<&Settings>,
     ) -> Result<Self, String> {
         let environment = Environment::of_process();
+        let clients = Clients::new(environment.get("AWS_CA_BUNDLE"));
         let builder = environment
             .builder(settings)?
             .with_bucket_name(bucket)
             .with_retry(RetryConfig { max_retries: 0, ..RetryConfig::default() })
-            .with_http_connector(Clients::new(environment.get("AWS_CA_BUNDLE")));
+            .with_http_connector(clients.clone());
         let invalid = |error| format!("an AWS_* variable is invalid: {error}");
         let client = Arc::new(builder.clone().build().map_err(invalid)?);
         let writer = Arc::new(Writer::new(Arc::clone(&client), builder).map_err(invalid)?);
         let jobs = start_thread().map_err(|error| format!("cannot start a thread: {error}"))?;
         let prefix = if prefix.is_empty() { String::new() } else { format!("{prefix}/") };
-        Ok(Self { client, writer, prefix, jobs })
+        Ok(Self { client, writer, clients, prefix, jobs })
     }
 
     fn path(&self, key: &str) -> object_store::Result<Path> {
@@ -91,6 +93,10 @@ impl S3Store {
 }
 
 impl Store for S3Store {
+    fn advice_on_silence(&self) -> Option<String> {
+        self.clients.proxy_advice()
+    }
+
     fn create(&self, key: &str, parts: Vec<Bytes>) -> StoreFuture<()> {
         self.create_with_progress(key, parts, Progress::default())
     }

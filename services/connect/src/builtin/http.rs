@@ -5,10 +5,10 @@ use std::time::{Duration, UNIX_EPOCH};
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 use hyper::header::{
-    AUTHORIZATION, CONTENT_TYPE, HOST, HeaderName, HeaderValue, RETRY_AFTER, USER_AGENT,
+    AUTHORIZATION, CONTENT_TYPE, HeaderName, HeaderValue, RETRY_AFTER, USER_AGENT,
 };
 use hyper::{HeaderMap, Request, Response, Uri};
-use ottla_client::{BoxError, HttpClient};
+use ottla_client::{BoxError, HttpClient, web_url};
 use tokio::time::timeout;
 
 use super::http_request::{BodyFormat, Target};
@@ -201,25 +201,22 @@ impl HttpSink {
         }
         let invalid =
             || Problem::new(URL, "give an http or https URL with a fixed host and no login");
-        let (scheme, rest) = config.string(URL).split_once("://").ok_or_else(invalid)?;
-        let (authority, target) = rest.split_at(rest.find(['/', '?']).unwrap_or(rest.len()));
-        let uri: Uri = config.string(URL).parse().map_err(|_| invalid())?;
-        let host = uri
-            .host()
-            .filter(|it| !it.is_empty() && !authority.contains('@'))
-            .ok_or_else(invalid)?;
-        let has_valid_port = host == authority || uri.port_u16().is_some();
-        if !matches!(scheme, "http" | "https") || !has_valid_port {
-            return Err(invalid());
-        }
+        let url = web_url(config.string(URL)).ok_or_else(invalid)?;
+        // Unlike `url`, this leaves the placeholders as they are, and allows none in the host.
+        let written: Uri = config.string(URL).parse().map_err(|_| invalid())?;
+        let target = written
+            .path_and_query()
+            .filter(|_| written.host().is_some())
+            .ok_or_else(invalid)?
+            .as_str();
         let tls = config.section("https");
         tls.check_locations()?;
         let pairs = Vec::from_iter(tls.iter().filter(|(key, _)| key.starts_with("ssl.")));
         Ok(Self {
-            client: HttpClient::new(&uri, &pairs).map_err(|it| Problem::new("https.ssl", it))?,
+            client: HttpClient::new(&url, &pairs).map_err(|it| Problem::new("https.ssl", it))?,
             target: Target::new(target).map_err(|reason| Problem::new(URL, reason))?,
             settings: Settings::new(config),
-            headers: headers(config, authority)?,
+            headers: headers(config)?,
             config: config.clone(),
         })
     }
@@ -229,13 +226,9 @@ impl HttpSink {
         request.headers_mut().clone_from(headers);
         // A deletion that is repeated finds nothing.
         let gone: &[u16] = if request.method() == "DELETE" { &[404, 410] } else { &[] };
-        let mut place = client.address();
         let response = async {
             let response = client.send(request.map(|body| vec![body.into()])).await?;
             let (head, incoming) = response.into_parts();
-            if let Some(proxy) = incoming.proxy() {
-                place = format!("{place} through {proxy}");
-            }
             let mut body = Vec::new();
             // The status counts even if the body is incomplete.
             drop(incoming.read_into(&mut body, MAX_RESPONSE_BYTES).await);
@@ -244,23 +237,22 @@ impl HttpSink {
         let error = match timeout(settings.timeout, response).await {
             Ok(Ok(response)) if response.status().is_success() => return Ok(()),
             Ok(Ok(response)) if gone.contains(&response.status().as_u16()) => return Ok(()),
-            Ok(Ok(response)) => refusal(&response, config),
+            Ok(Ok(response)) => refusal(&response, config, client),
             Ok(Err(error)) => Error::retriable(error),
-            Err(_) => Error::retriable("no response in time"),
+            Err(_) => Error::retriable(client.with_proxy_advice("no response in time")),
         };
         let delay = error.delay.max(settings.min_backoff);
-        Err(error.retry_after(delay).within(place))
+        Err(error.retry_after(delay).within(client.address()))
     }
 }
 
-fn headers(config: &Config, host: &str) -> Result<HeaderMap, Problem> {
+fn headers(config: &Config) -> Result<HeaderMap, Problem> {
     let login =
         format!("{}:{}", config.string("connection.user"), config.string("connection.password"));
     let basic = format!("Basic {}", BASE64_STANDARD.encode(login));
     let is_json = config.string("request.body.format") == "json";
     let media_type = if is_json { "application/json" } else { "text/plain; charset=utf-8" };
     let mut all = vec![
-        (URL, format!("{HOST}:{host}")),
         (URL, format!("{CONTENT_TYPE}:{media_type}")),
         (URL, format!("{USER_AGENT}:ottla/{}", env!("CARGO_PKG_VERSION"))),
     ];
@@ -294,7 +286,7 @@ fn headers(config: &Config, host: &str) -> Result<HeaderMap, Problem> {
 }
 
 /// Only a status that blames the content makes a bad record. A missing route or right is an outage.
-fn refusal(response: &Response<Vec<u8>>, config: &Config) -> Error {
+fn refusal(response: &Response<Vec<u8>>, config: &Config, client: &HttpClient) -> Error {
     let status = response.status();
     match status.as_u16() {
         400 | 409 | 413 | 414 | 422 => {
@@ -305,7 +297,8 @@ fn refusal(response: &Response<Vec<u8>>, config: &Config) -> Error {
         _ => {
             let header = response.headers().get(RETRY_AFTER).and_then(|it| it.to_str().ok());
             let delay = header.and_then(|it| retry_after(it, ottla_runtime::now().wall_ms));
-            Error::retriable(status).retry_after(delay.unwrap_or_default().min(MAX_RETRY_AFTER))
+            Error::retriable(client.with_proxy_advice(status))
+                .retry_after(delay.unwrap_or_default().min(MAX_RETRY_AFTER))
         }
     }
 }

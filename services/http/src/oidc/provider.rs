@@ -7,7 +7,7 @@ use std::time::Duration;
 use actix_web::{rt, web};
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
-use ottla_client::HttpEndpoint;
+use ottla_client::{HttpEndpoint, SecurityError};
 use ottla_runtime::now;
 use ottla_sasl::{
     IdTokenError, IdTokenRules, IdTokenUse, KeySet, Secret, SignIn, ValidToken, Verified,
@@ -154,7 +154,7 @@ impl Provider {
         }
         let form = form_urlencoded::Serializer::new(String::new()).extend_pairs(fields).finish();
         let url = &metadata.token_endpoint;
-        let endpoint = self.endpoint(url).await?;
+        let endpoint = self.endpoint(url, HttpEndpoint::new).await?;
         let response = endpoint.request("POST", "", &headers, form, MAX_RESPONSE_BYTES).await;
         let response = response.map_err(|reason| unusable(url, reason))?;
         let body: Value = serde_json::from_slice(&response.body).unwrap_or_default();
@@ -189,7 +189,8 @@ impl Provider {
         }
         let token = tokens.access.as_ref().ok_or_else(|| unusable(url, "no access token"))?;
         let bearer = Secret::new(format!("Bearer {}", token.expose()));
-        let (endpoint, headers) = (self.endpoint(url).await?, [("Authorization", bearer.expose())]);
+        let (endpoint, headers) =
+            (self.endpoint(url, HttpEndpoint::new).await?, [("Authorization", bearer.expose())]);
         let response =
             endpoint.request("GET", "", &headers, String::new(), MAX_RESPONSE_BYTES).await;
         let response = response.map_err(|reason| unusable(url, reason))?;
@@ -289,18 +290,25 @@ impl Provider {
     }
 
     async fn get(&self, url: &str) -> ApiResult<Vec<u8>> {
-        self.endpoint(url).await?.get().await.map_err(|reason| unusable(url, reason))
+        self.endpoint(url, HttpEndpoint::of_document)
+            .await?
+            .get()
+            .await
+            .map_err(|reason| unusable(url, reason))
     }
 
     /// Reads the trust store on a worker thread.
-    async fn endpoint(&self, url: &str) -> ApiResult<HttpEndpoint> {
+    async fn endpoint(&self, url: &str, open: OpenEndpoint) -> ApiResult<HttpEndpoint> {
         let store = self.options.truststore.as_deref().map(Secret::new);
         let tls = Vec::from_iter(store.map(|path| ("ssl.truststore.location".to_owned(), path)));
         let target = url.to_owned();
-        let endpoint = web::block(move || HttpEndpoint::new("the URL", &target, &tls)).await?;
+        let endpoint = web::block(move || open("the URL", &target, &tls)).await?;
         endpoint.map_err(|error| unusable(url, error))
     }
 }
+
+/// A constructor of [`HttpEndpoint`].
+type OpenEndpoint = fn(&str, &str, &[(String, Secret)]) -> Result<HttpEndpoint, SecurityError>;
 
 /// A client's `Authorization` header, in which both parts are form-encoded (RFC 6749, 2.3.1).
 fn basic(id: &str, secret: &str) -> String {

@@ -1,7 +1,6 @@
 //! `ottla context`: named clusters, one of which is the default for all commands.
 
 use ottla_tools::kit::contexts::{Context, Contexts};
-use ottla_tools::kit::http_access::origin;
 use ottla_tools::kit::{Properties, check_address};
 
 use crate::failure::Failure;
@@ -110,12 +109,8 @@ pub(crate) fn run(arguments: &Arguments) -> Result<(), Failure> {
 }
 
 fn http_url(text: &str) -> Result<String, &'static str> {
-    match origin(text) {
-        Some(("http" | "https", host, _)) if !host.is_empty() && !text.contains('@') => {
-            Ok(text.to_owned())
-        }
-        _ => Err("write a URL without a login, such as https://broker:8081"),
-    }
+    let url = ottla_client::web_url(text).filter(|_| !text.contains([',', '@']));
+    url.map(|_| text.to_owned()).ok_or("write a URL without a login, such as https://broker:8081")
 }
 
 /// Reads `bootstrap.servers` from a client properties file.
