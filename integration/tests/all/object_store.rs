@@ -1,6 +1,7 @@
-//! The S3 client against a real server, SeaweedFS, over TLS.
+//! The S3 client against a real server, SeaweedFS, over TLS, and behind a proxy.
 
-use std::io::{BufRead, BufReader};
+use std::io::{BufRead, BufReader, Write};
+use std::net::TcpListener;
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
@@ -87,5 +88,31 @@ fn a_backup_in_s3_is_collected_and_restored_and_mistakes_are_explained() {
         let error = server.run(variable.as_slice(), &format!("backup list {url}")).unwrap_err();
         assert!(error.contains(advice), "{error}");
         assert!(!error.contains("secret-key") && !error.contains("access-key"), "{error}");
+    }
+}
+
+#[test]
+fn a_store_that_the_proxy_cannot_reach_is_named_with_no_proxy() {
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let proxy = listener.local_addr().unwrap();
+    std::thread::spawn(move || {
+        for mut stream in listener.incoming().flatten() {
+            BufReader::new(&stream).lines().map_while(Result::ok).find(String::is_empty);
+            drop(stream.write_all(b"HTTP/1.1 503 Unavailable\r\nConnection: close\r\n\r\n"));
+        }
+    });
+    // Only the proxy would look the store's name up.
+    for endpoint in ["http://store.test:9000", "https://store.test:9000"] {
+        let mut command = Command::new(binary::ottla());
+        command.env_clear().env("ALL_PROXY", format!("http://ann:sesame@{proxy}"));
+        command.envs([
+            ("AWS_ACCESS_KEY_ID", "a"),
+            ("AWS_SECRET_ACCESS_KEY", "b"),
+            ("AWS_ENDPOINT_URL", endpoint),
+        ]);
+        let output = command.args(["backup", "list", URL]).output().unwrap();
+        let error = String::from_utf8_lossy(&output.stderr);
+        let advice = format!("the proxy {proxy}: to bypass it, add store.test to NO_PROXY");
+        assert!(error.contains(&advice) && !error.contains("sesame"), "{error}");
     }
 }
