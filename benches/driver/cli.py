@@ -10,8 +10,7 @@ ottla.fsync.enable=false, to promise what Kafka does, except in `durable`, `fail
 
 Builds Ottla unless given a binary, and downloads other programs into target/. Kafka needs a JDK of
 17 or later and Maven. Data goes to TMPDIR, up to 30 GB, and is removed at the end.
-Environment: OTTLA_BIN, KAFKA_LIBS, KAFKA_VERSION, KAFKA_HEAP_OPTS, JAVA_HOME, NATS_VERSION,
-NATS_SERVER (a binary).
+Environment: OTTLA_BIN, KAFKA_LIBS, KAFKA_VERSION, KAFKA_HEAP_OPTS, JAVA_HOME.
 """
 
 import argparse
@@ -63,7 +62,7 @@ MODULES = {
 NEED_LIBRDKAFKA = {
     "applications", "balancer", "callgrind", "durable", "quotas", "soak", "transactions"
 }
-MATRIX_ROWS = "startup,rss,x150-p16-acks1,x16-p16-acks1,x1000-p16,64conn,tail,p1-1conn,topics,conns"
+MATRIX_ROWS = "startup|rss|x150-p16-acks1|x16-p16-acks1|x1000-p16|64conn|tail|p1-1conn|topics|conns"
 # What `all` runs: the file's name, the arguments, and the minutes that it takes on two cores.
 PUBLISHED = [
     ("applications", "applications --floor --warmup 150 --only k-", 10),
@@ -166,7 +165,7 @@ def parse(name: str, words: list[str]) -> argparse.Namespace:
     """The options of a benchmark. `rest` has those for the program that it runs."""
     parser = parser_of(name)
     given, rest = parser.parse_known_args(words)
-    if rest and MODULES.get(name) not in ("matrix", "programs"):
+    if rest and MODULES.get(name) != "programs":
         parser.error(f"unrecognized arguments: {shlex.join(rest)}")
     is_short = getattr(given, "short", False)
     given.rounds = given.rounds or (1 if is_short else 3)

@@ -50,6 +50,8 @@ class Setup:
     http: bool = False
     # Whether Ottla keeps its default of fsync. Without it, it promises what Kafka does by default.
     fsync: bool = False
+    # Whether Ottla runs as after a plain `ottla start`: with HTTP, and without a controller's port.
+    is_standalone: bool = False
 
 
 @dataclass(eq=False)
@@ -91,6 +93,9 @@ class Cluster:
             group.initial.rebalance.delay.ms=0 log.segment.delete.delay.ms=1000"""
         for log in ("transaction.state.log", "share.coordinator.state.topic"):
             text += f" {log}.replication.factor={count} {log}.min.isr={min(count, 2)}"
+        is_standalone = self.setup.is_standalone and not self.is_kafka
+        if is_standalone:
+            text = f"listeners={listener} log.dirs={self.root}/0 log.segment.delete.delay.ms=1000"
         if stores:
             text += f""" listener.security.protocol.map=SSL:SSL,CONTROLLER:PLAINTEXT
                 ssl.keystore.type=PEM ssl.keystore.location={stores}/node.pem
@@ -99,7 +104,7 @@ class Cluster:
             text += " ssl.cipher.suites=TLS_AES_128_GCM_SHA256" * self.is_kafka
         if not (self.setup.fsync or self.is_kafka):
             text += " ottla.fsync.enable=false"
-        if self.setup.http:
+        if self.setup.http or is_standalone:
             text += f" ottla.http.listener=http://127.0.0.1:{self.http_ports[node]}"
         settings = dict(it.split("=", 1) for it in f"{text} {self.setup.settings}".split())
         return "".join(f"{key}={value}\n" for key, value in settings.items())

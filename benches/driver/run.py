@@ -162,6 +162,8 @@ class Run:
             figures = measure()
             # Steal is counted in ticks, of which one or two would condemn a very short run.
             steal = 100 * (usage.stolen_seconds() - stolen) / max(time.monotonic() - began, 1)
+            # A load that reports its own leaves out the time before its measurement.
+            steal = figures.get("steal_pct", steal)
             has_steal = steal > self.given.max_steal
             self.show("stolen" if has_steal else "run", name, row, figures | {"steal_pct": steal})
             attempts.append(Attempt(has_steal, figures))
@@ -172,7 +174,14 @@ class Run:
     def turns(
         self, row: str, sides: Iterable[Side], measure: Callable[[Side], Figures], rounds: int = 0
     ) -> dict[str, Figures]:
-        """Measures the sides by turns, in rotating order, and adds and returns their medians."""
+        """Like `counted_turns`, but returns the medians."""
+        runs = self.counted_turns(row, sides, measure, rounds)
+        return {name: median(own) for name, own in runs.items()}
+
+    def counted_turns(
+        self, row: str, sides: Iterable[Side], measure: Callable[[Side], Figures], rounds: int = 0
+    ) -> dict[str, list[Figures]]:
+        """Measures the sides in rotating order, adds their medians, and returns the runs."""
         if not self.wants(row):
             return {}
         order = [(it if isinstance(it, str) else it.name, it) for it in sides]
@@ -189,7 +198,7 @@ class Run:
             ratios = {key: value / ours[key] for key, value in figures.items() if ours.get(key)}
             if name != base and ratios:
                 self.show("ratio", name, f"{row}, over {base}", ratios)
-        return medians
+        return {name: counted(runs, name) for name in runs}
 
 
 def is_disturbed(attempts: list[Attempt]) -> bool:
@@ -198,7 +207,7 @@ def is_disturbed(attempts: list[Attempt]) -> bool:
 
 
 def counted(runs: dict[str, list[Attempt]], name: str) -> list[Figures]:
-    """The runs of one side that count, by the rule of `ottla bench compare`.
+    """The runs of one side that count.
 
     Runs with CPU steal are left out only if every compared side has a run without, so that one
     side's quiet runs are never singled out against another's disturbed ones.
@@ -210,4 +219,4 @@ def counted(runs: dict[str, list[Attempt]], name: str) -> list[Figures]:
 
 def median(runs: list[Figures]) -> Figures:
     """The median of each figure."""
-    return {key: statistics.median(it[key] for it in runs) for key in runs[0]}
+    return {key: statistics.median(it[key] for it in runs if key in it) for key in runs[0]}

@@ -8,7 +8,7 @@ import subprocess
 import sys
 import time
 from collections.abc import Callable, Iterator
-from contextlib import closing, contextmanager, suppress
+from contextlib import closing, contextmanager
 from functools import cache
 from http.client import HTTPConnection
 from pathlib import Path
@@ -20,7 +20,6 @@ RESULTS = BENCHES / "results"
 TARGET = Path(os.environ.get("CARGO_TARGET_DIR") or ROOT / "target").resolve()
 JAVA = f"{home}/bin/java" if (home := os.environ.get("JAVA_HOME")) else "java"
 KAFKA_VERSION = os.environ.get("KAFKA_VERSION", "4.4.0")
-NATS_VERSION = os.environ.get("NATS_VERSION", "2.15.2")
 
 
 class Failure(Exception):
@@ -100,20 +99,6 @@ def jars(project: str, name: str, *goal: str) -> Path:
         call("mvn", *options, *(goal or ["dependency:copy-dependencies"]), cwd=directory)
         (directory / ".complete").touch()
     return directory
-
-
-def nats_server() -> Path:
-    """The NATS server: the given one, one built with Go, or the system's."""
-    if given := os.environ.get("NATS_SERVER"):
-        return Path(given).resolve()
-    built = TARGET / f"nats-{NATS_VERSION}/nats-server"
-    if not built.exists():
-        with suppress(Failure):
-            module = f"github.com/nats-io/nats-server/v2@v{NATS_VERSION}"
-            call("go", "install", module, env={**os.environ, "GOBIN": str(built.parent)})
-    found = shutil.which(built) or shutil.which("nats-server")
-    require(found, "no nats-server: install it or a recent Go")
-    return Path(str(found))
 
 
 @cache

@@ -90,9 +90,20 @@ def stolen_seconds() -> float:
     return int(Path("/proc/stat").read_text("ascii").split()[8]) / os.sysconf("SC_CLK_TCK")
 
 
+def busy_seconds() -> float:
+    """The CPU time that all processes and the kernel have used so far."""
+    user, nice, system, _, _, irq, soft = Path("/proc/stat").read_text("ascii").split()[1:8]
+    return sum(map(int, (user, nice, system, irq, soft))) / os.sysconf("SC_CLK_TCK")
+
+
+def system_megabytes(name: str) -> float:
+    """A figure of /proc/meminfo."""
+    return int(field("/proc/meminfo", name).removesuffix("kB")) * 1024 / 1e6
+
+
 def machine() -> str:
     """Describes the cores, the memory and the kernel."""
-    memory = int(field("/proc/meminfo", "MemTotal").split()[0]) * 1024 / 1e9
+    memory = system_megabytes("MemTotal") / 1e3
     model = field("/proc/cpuinfo", "model name") or os.uname().machine
     cores = len(os.sched_getaffinity(0))
     return f"{cores} cores, {model}, {memory:.0f} GB, Linux {os.uname().release}"

@@ -17,13 +17,6 @@ pub(crate) fn wall_ms() -> i64 {
 
 const SEED: u64 = 0x9e37_79b9_7f4a_7c15;
 
-/// Returns a random payload for a message that is sent outside a record batch.
-pub(crate) fn random_bytes(size: usize) -> Bytes {
-    let mut bytes = vec![0; size];
-    Rng::with_seed(SEED).fill(&mut bytes);
-    bytes.into()
-}
-
 /// Encodes a batch with a valid checksum and no producer id. The values are random bytes. With a
 /// compression codec they use only 16 distinct byte values, so that they are compressible.
 pub(crate) fn encode(options: &RecordOptions, timestamp: i64) -> Bytes {

@@ -8,12 +8,12 @@ use futures_util::stream::FuturesUnordered;
 
 use crate::clock::{now, seconds};
 use crate::error::BenchError;
-use crate::handshake::{AnyClient, Protocol};
 use crate::histogram::as_f64;
 use crate::options::Common;
 use crate::report::Report;
 use crate::stop::Stop;
 use crate::usage::{Cpu, Memory, anonymous_growth, growth};
+use crate::wire::Client;
 
 /// Benchmark idle connections: the accept rate and the cost of each connection.
 ///
@@ -37,9 +37,8 @@ pub struct ConnsOptions {
 
 /// The bench actor that holds one idle connection.
 struct Idler {
-    protocol: Protocol,
     address: String,
-    client: Option<AnyClient>,
+    client: Option<Client>,
 }
 
 impl Actor for Idler {
@@ -56,12 +55,12 @@ impl Handler<Ping> for Idler {
     type Result = ResponseActFuture<Self, Result<(), BenchError>>;
 
     fn handle(&mut self, _: Ping, _: &mut Self::Context) -> Self::Result {
-        let (protocol, address) = (self.protocol, self.address.clone());
+        let address = self.address.clone();
         let client = self.client.take();
         let greeted = async move {
             match client {
-                None => AnyClient::connect(protocol, &address).await,
-                Some(mut client) => client.ping().await.map(|()| client),
+                None => Client::connect(&address).await,
+                Some(mut client) => client.api_versions().await.map(|_| client),
             }
         };
         Box::pin(greeted.into_actor(self).map(|client, actor, _| {
@@ -72,23 +71,19 @@ impl Handler<Ping> for Idler {
 }
 
 /// Runs the idle connection benchmark.
-pub(crate) async fn run(
-    options: &ConnsOptions,
-    protocol: Protocol,
-    stop: &Stop,
-) -> Result<Report, BenchError> {
+pub(crate) async fn run(options: &ConnsOptions, stop: &Stop) -> Result<Report, BenchError> {
     if options.connections == 0 || options.concurrency == 0 {
         return Err(BenchError::options("--connections and --concurrency must be at least 1"));
     }
     let pid = options.common.pid;
     // check that the broker is reachable before measuring
-    drop(AnyClient::connect(protocol, &options.common.bootstrap_server).await?);
+    drop(Client::connect(&options.common.bootstrap_server).await?);
     let memory = pid.and_then(Memory::of);
     let cpu = pid.and_then(Cpu::of);
     let idlers: Vec<Addr<Idler>> = (0..options.connections)
         .map(|_| {
             let address = options.common.bootstrap_server.clone();
-            Idler { protocol, address, client: None }.start()
+            Idler { address, client: None }.start()
         })
         .collect();
 

@@ -29,20 +29,6 @@ pub trait Embedder: Sync {
         place: BrokerThreads,
         dir: Option<PathBuf>,
     ) -> LocalFuture<Result<Box<dyn Embedded>, String>>;
-
-    /// Starts a short-lived broker the way a test would, with a network listener if `listens` is
-    /// set.
-    fn ephemeral(&self, listens: bool) -> LocalFuture<Result<Box<dyn Ephemeral>, String>>;
-}
-
-/// A short-lived embedded broker.
-pub trait Ephemeral {
-    /// Appends a record to a topic that does not exist yet, and returns Kafka's error code, 0 if
-    /// there is none.
-    fn first_append(&self) -> LocalFuture<i16>;
-
-    /// Stops the broker and removes its data.
-    fn stop(self: Box<Self>) -> LocalFuture<()>;
 }
 
 /// A running embedded broker.

@@ -47,11 +47,11 @@ pub enum BenchError {
         /// Kafka's error code.
         code: i16,
     },
-    /// A server that does not use Kafka's error codes rejected a request.
+    /// The client library reported an error.
     ServerError {
         /// The rejected request.
         what: String,
-        /// The server's error message.
+        /// The error message.
         reason: String,
     },
     /// An operation timed out.

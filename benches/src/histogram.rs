@@ -67,20 +67,6 @@ impl Latencies {
             "n": self.0.len(),
         })
     }
-
-    /// Returns the points of the percentile curve as (1 / (1 - quantile), microseconds), up to the
-    /// highest quantile that the sample count supports.
-    pub(crate) fn curve(&self) -> Vec<(f64, f64)> {
-        let mut points = Vec::new();
-        let mut inverse = 1.0;
-        let samples = as_f64(self.0.len());
-        while inverse <= samples {
-            let quantile = 1.0 - 1.0 / inverse;
-            points.push((inverse, as_f64(self.quantile(quantile))));
-            inverse *= 1.25;
-        }
-        points
-    }
 }
 
 /// Converts a count to `f64`.
@@ -117,7 +103,6 @@ mod tests {
     fn empty_is_null_and_large_values_are_clamped() {
         let mut latencies = Latencies::new();
         assert!(latencies.to_json().is_null());
-        assert!(latencies.curve().is_empty());
         latencies.record(0, u64::MAX);
         assert!(latencies.quantile(1.0) >= HIGHEST);
         latencies.record(10, 5);
@@ -132,6 +117,5 @@ mod tests {
         a.add(&b);
         assert_eq!(a.count(), 2);
         assert!(a.quantile(1.0) >= 3000);
-        assert!(!a.curve().is_empty());
     }
 }

@@ -20,23 +20,18 @@ mod batch;
 mod batching;
 mod clock;
 mod cold;
-mod compare;
 mod conns;
 mod consume;
 mod e2e;
 mod embed;
-mod engines;
 mod error;
 mod fleet;
 mod floors;
 mod generator;
-mod growth;
-mod handshake;
 mod histogram;
 mod idle;
 mod live;
 mod memory;
-mod nats;
 mod options;
 mod os;
 mod pairs;
@@ -44,11 +39,11 @@ mod paths;
 mod produce;
 mod report;
 mod run;
+mod scratch;
 mod security;
 mod stalls;
 mod startup;
 mod stop;
-mod svg;
 mod text;
 mod topics;
 mod usage;
@@ -58,20 +53,13 @@ pub use application::ApplicationOptions;
 pub use bare_options::BareOptions;
 pub use batching::BatchingOptions;
 pub use cold::ColdOptions;
-pub use compare::{CompareOptions, Comparison, compare};
 pub use conns::ConnsOptions;
 pub use consume::ConsumeOptions;
 pub use e2e::E2eOptions;
-pub use embed::{
-    AppendPayload, Appender, BrokerThreads, Embedded, Embedder, Ephemeral, LocalFuture,
-};
-pub use engines::{EnginesOptions, engines, text as engines_text};
+pub use embed::{AppendPayload, Appender, BrokerThreads, Embedded, Embedder, LocalFuture};
 pub use error::BenchError;
 pub use floors::{FloorsOptions, floors};
-pub use growth::GrowthOptions;
-use handshake::Protocol;
 pub use idle::IdleOptions;
-pub use nats::{NatsBench, NatsE2eOptions, PublishOptions, PullOptions, StreamOptions};
 pub use options::{Common, RecordOptions, TimeOptions, TopicOptions};
 pub use os::bare;
 pub use paths::{Paths, PathsOptions, paths};
@@ -104,15 +92,22 @@ pub enum Bench {
     #[expect(missing_docs, reason = "documented on the options type")]
     Idle(IdleOptions),
     #[expect(missing_docs, reason = "documented on the options type")]
-    Growth(GrowthOptions),
-    #[expect(missing_docs, reason = "documented on the options type")]
     Cold(ColdOptions),
-    /// Benchmark NATS JetStream with the same load, using the NATS protocol
-    #[command(subcommand)]
-    Nats(NatsBench),
 }
 
 impl Bench {
+    /// Parses the words after `ottla bench`.
+    pub(crate) fn parse(words: &[String]) -> Result<Self, BenchError> {
+        #[derive(Debug, clap::Parser)]
+        #[command(no_binary_name = true)]
+        struct Line {
+            #[command(subcommand)]
+            bench: Bench,
+        }
+        let line = <Line as clap::Parser>::try_parse_from(words);
+        line.map(|line| line.bench).map_err(|error| BenchError::options(error.to_string()))
+    }
+
     /// Returns the options common to all benchmarks.
     #[must_use]
     pub fn common(&self) -> &Common {
@@ -126,9 +121,7 @@ impl Bench {
             Self::Topics(options) => &options.common,
             Self::Startup(options) => &options.common,
             Self::Idle(options) => &options.common,
-            Self::Growth(options) => &options.common,
             Self::Cold(options) => &options.common,
-            Self::Nats(bench) => bench.common(),
         }
     }
 
@@ -144,15 +137,7 @@ impl Bench {
             | Self::Topics(TopicsOptions { common, .. })
             | Self::Startup(StartupOptions { common, .. })
             | Self::Idle(IdleOptions { common, .. })
-            | Self::Growth(GrowthOptions { common, .. })
-            | Self::Cold(ColdOptions { common, .. })
-            | Self::Nats(
-                NatsBench::Produce(PublishOptions { common, .. })
-                | NatsBench::Consume(PullOptions { common, .. })
-                | NatsBench::E2e(NatsE2eOptions { common, .. })
-                | NatsBench::Conns(ConnsOptions { common, .. })
-                | NatsBench::Startup(StartupOptions { common, .. }),
-            ) => common,
+            | Self::Cold(ColdOptions { common, .. }) => common,
         }
     }
 
@@ -191,30 +176,24 @@ impl Bench {
         stop: &Stop,
         embedder: Option<&dyn Embedder>,
     ) -> Result<Report, BenchError> {
-        let file = self.common().command_config.as_deref();
-        if file.is_some() && matches!(self, Self::Nats(_)) {
-            return Err(BenchError::options("--command-config applies only to Kafka's protocol"));
-        }
         match self {
             Self::Cold(_) => os::require_linux("bench cold")?,
             Self::Idle(_) => os::require_linux("bench idle")?,
             _ if self.common().pid.is_some() => os::require_linux("--pid")?,
             _ => {}
         }
-        security::configure(file)?;
+        security::configure(self.common().command_config.as_deref())?;
         let mut report = match self {
             Self::Produce(options) => produce::run(options, stop, embedder).await,
             Self::Consume(options) => consume::run(options, stop).await,
             Self::E2e(options) => e2e::run(options, stop).await,
             Self::Application(options) => application::run(options, stop).await,
             Self::Batching(options) => batching::run(options, stop).await,
-            Self::Conns(options) => conns::run(options, Protocol::Kafka, stop).await,
+            Self::Conns(options) => conns::run(options, stop).await,
             Self::Topics(options) => topics::run(options, stop).await,
-            Self::Startup(options) => startup::run(options, Protocol::Kafka, stop).await,
+            Self::Startup(options) => startup::run(options, stop).await,
             Self::Idle(options) => idle::run(options, stop).await,
-            Self::Growth(options) => growth::run(options, stop).await,
             Self::Cold(options) => cold::run(options, stop).await,
-            Self::Nats(bench) => bench.run(stop).await,
         }?;
         self.name(&mut report);
         if os::IS_LINUX {

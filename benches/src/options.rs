@@ -39,9 +39,6 @@ pub struct Common {
     /// Name of the broker, included in the result
     #[arg(long, value_name = "TEXT")]
     pub broker: Option<String>,
-    /// Plot the result to this SVG file
-    #[arg(long, value_name = "FILE.svg")]
-    pub plot: Option<PathBuf>,
 }
 
 /// The topic that is written or read.

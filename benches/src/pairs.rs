@@ -1,5 +1,4 @@
-//! Runs pairs of one producer and one consumer, for Kafka or NATS, and reports their end-to-end
-//! latency.
+//! Runs pairs of one producer and one consumer, and reports their end-to-end latency.
 
 use std::sync::Arc;
 

@@ -8,7 +8,6 @@ use crate::histogram::Latencies;
 #[derive(Clone, Debug, Default)]
 pub struct Report {
     fields: Map<String, Value>,
-    curves: Vec<(String, Vec<(f64, f64)>)>,
 }
 
 impl Report {
@@ -29,18 +28,9 @@ impl Report {
         self.set(name, rounded(value));
     }
 
-    /// Sets a field to a latency summary, and keeps the percentile curve for the plot.
+    /// Sets a field to a latency summary.
     pub(crate) fn latencies(&mut self, name: &str, latencies: &Latencies) {
         self.set(name, latencies.to_json());
-        self.curves.push((name.trim_end_matches("_us").to_owned(), latencies.curve()));
-    }
-
-    /// Copies the latency percentile curve named `curve` from `other` and stores it as `name`,
-    /// replacing any curve already called `name`.
-    pub(crate) fn take_curve(&mut self, curve: &str, other: &Self, name: &str) {
-        self.curves.retain(|(kept, _)| kept != name);
-        let found = other.curves.iter().filter(|(of, _)| of == curve);
-        self.curves.extend(found.map(|(_, points)| (name.to_owned(), points.clone())));
     }
 
     /// All fields.
@@ -62,14 +52,6 @@ impl Report {
             Some(turns) => format!("{}\n{text}", crate::cold::table(turns)),
             None => text,
         }
-    }
-
-    /// The result as an SVG plot.
-    #[must_use]
-    pub fn svg(&self) -> String {
-        let mode = self.fields.get("mode").and_then(Value::as_str).unwrap_or_default();
-        let label = self.fields.get("label").and_then(Value::as_str).unwrap_or(mode);
-        crate::svg::percentiles(label, &self.curves)
     }
 
     /// Whether the result is valid: nothing failed and no records are missing.

@@ -9,11 +9,11 @@ use rustix::process::{Pid, Signal, kill_process};
 
 use crate::clock::{SECOND, now, seconds};
 use crate::error::BenchError;
-use crate::handshake::{AnyClient, Protocol};
 use crate::options::Common;
 use crate::report::Report;
 use crate::stop::Stop;
 use crate::usage::{Cpu, Memory};
+use crate::wire::Client;
 
 /// Benchmark startup: run the command, poll until the broker responds, then stop it.
 #[derive(Clone, Debug, clap::Args)]
@@ -47,7 +47,6 @@ impl BrokerProcess {
     /// Starts a broker and waits until it responds at `address`.
     pub(crate) async fn start(
         command: Command,
-        protocol: Protocol,
         address: &str,
         timeout: f64,
         stop: &Stop,
@@ -64,13 +63,12 @@ impl BrokerProcess {
         let begun = now();
         let child = command.spawn().map_err(BenchError::system(format!("cannot run {program}")))?;
         let mut started = Self { child: Some(child), report: Report::new("startup") };
-        started.wait(protocol, address, begun, timeout, stop).await?;
+        started.wait(address, begun, timeout, stop).await?;
         Ok(started)
     }
 
     async fn wait(
         &mut self,
-        protocol: Protocol,
         address: &str,
         begun: u64,
         timeout: f64,
@@ -88,12 +86,12 @@ impl BrokerProcess {
             if stop.is_requested() {
                 return Err(BenchError::Interrupted);
             }
-            if let Ok(mut client) = AnyClient::connect(protocol, address).await {
+            if let Ok(mut client) = Client::connect(address).await {
                 if !answered {
                     self.report.number("api_versions_s", seconds(now() - begun));
                     answered = true;
                 }
-                if client.is_ready().await {
+                if client.metadata(&[]).await.is_ok_and(|metadata| !metadata.nodes.is_empty()) {
                     self.report.number("metadata_s", seconds(now() - begun));
                     break;
                 }
@@ -163,11 +161,7 @@ impl Drop for BrokerProcess {
 }
 
 /// Runs the startup benchmark.
-pub(crate) async fn run(
-    options: &StartupOptions,
-    protocol: Protocol,
-    stop: &Stop,
-) -> Result<Report, BenchError> {
+pub(crate) async fn run(options: &StartupOptions, stop: &Stop) -> Result<Report, BenchError> {
     let Some((program, arguments)) = options.command.split_first() else {
         return Err(BenchError::options("specify the broker's command after --"));
     };
@@ -178,8 +172,7 @@ pub(crate) async fn run(
         command.stdout(Stdio::null());
     }
     let address = &options.common.bootstrap_server;
-    let mut started =
-        BrokerProcess::start(command, protocol, address, options.timeout, stop).await?;
+    let mut started = BrokerProcess::start(command, address, options.timeout, stop).await?;
     if options.keep_running {
         started.detach();
     } else {

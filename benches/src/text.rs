@@ -1,4 +1,4 @@
-//! Text formatting of results, for a single run and for the cells of a comparison table.
+//! Text formatting of results.
 
 use serde_json::Value;
 
@@ -14,55 +14,6 @@ pub(crate) fn lines(result: &Value) -> Vec<String> {
         lines.push(format!("{name:<11} {}", text.trim()));
     }
     lines
-}
-
-/// Formats the key figures of a result for a table cell.
-pub(crate) fn cell(result: &Value) -> String {
-    if let Some(error) = result.get("error").and_then(Value::as_str) {
-        return format!("error: {error}");
-    }
-    let mut some = Vec::new();
-    if result.get("behind_reqs").is_none() {
-        with(&mut some, number(result, "/msgs_per_s"), |n| format!("{} msg/s", count(n)));
-    }
-    with(&mut some, number(result, "/mb_per_s"), |n| format!("{} MB/s", count(n)));
-    for field in ["/lat_us", "/e2e_us"] {
-        let quantile = |name: &str| number(result, &format!("{field}/{name}")).map(time);
-        if let (Some(p50), Some(p99)) = (quantile("p50"), quantile("p99")) {
-            some.push(format!("p50 {p50}, p99 {p99}"));
-        }
-    }
-    for (field, _, show) in FIGURES {
-        if let Some(value) = result.get(*field).and_then(Value::as_f64) {
-            some.push(show(value));
-        }
-    }
-    let mode = result.get("mode").and_then(Value::as_str).unwrap_or_default();
-    let cost = match mode {
-        "consume" => number(result, "/broker/cpu_us_per_mb").map(|n| format!("{} µs/MB", count(n))),
-        "rss" | "startup" => {
-            number(result, "/broker/rss_mb").map(|n| format!("{} MB resident", digits(n)))
-        }
-        _ => {
-            // with NATS, each message is a separate request
-            let unit = if result["protocol"] == "nats" { "message" } else { "request" };
-            number(result, "/broker/cpu_us_per_req").map(|n| format!("{} µs/{unit}", digits(n)))
-        }
-    };
-    some.extend(cost.map(|cost| format!("**{cost}**")));
-    if matches!(mode, "rss" | "startup") {
-        some.extend(anonymous_memory(result));
-    }
-    let mut cell = some.join(", ");
-    if disturbance(result) > 1.0 {
-        cell.push('*');
-    }
-    let wrong = problems(result).into_iter().filter(|part| !part.starts_with("stored ok"));
-    for part in wrong {
-        cell.push_str("; ");
-        cell.push_str(&part);
-    }
-    cell
 }
 
 /// Formats a result as one line.
@@ -92,9 +43,6 @@ fn parts(result: &Value) -> Vec<String> {
         parts.extend(latency(result, name, field));
     }
     parts.extend(figures(result));
-    for list in ["partitions", "connections"] {
-        parts.extend(growth(result, list));
-    }
     parts.extend(broker(result));
     parts.extend(client(result));
     parts.extend(problems(result));
@@ -185,21 +133,6 @@ fn figures(result: &Value) -> Vec<String> {
     parts.into_iter().map(|(word, shown)| format!("{word} {}", shown.join(", "))).collect()
 }
 
-/// Formats the broker's CPU time per request at each partition or connection count of the
-/// scalability benchmark.
-fn growth(result: &Value, list: &str) -> Vec<String> {
-    let points = result.get(list).and_then(Value::as_array);
-    let shown = points.into_iter().flatten().map(|point| {
-        let size = number(point, "/n").unwrap_or(0.0);
-        let mut some = Vec::new();
-        with(&mut some, number(point, "/cpu_us_per_req"), |n| format!("{} µs/request", digits(n)));
-        with(&mut some, number(point, "/msgs_per_s"), |n| format!("{} messages/s", count(n)));
-        with(&mut some, number(point, "/p99_us"), |n| format!("p99 {}", time(n)));
-        format!("{list} {size:.0}: {}", some.join(", "))
-    });
-    shown.collect()
-}
-
 fn broker(result: &Value) -> Option<String> {
     let mut some = Vec::new();
     with(&mut some, number(result, "/broker/cpu_us_per_req"), |n| {
@@ -286,23 +219,6 @@ mod tests {
     }
 
     #[test]
-    fn a_cell_marks_disturbed_runs() {
-        let mut result = json!({
-            "mode": "produce", "msgs_per_s": 768_100.0, "mb_per_s": 768.1,
-            "lat_us": {"p50": 283, "p99": 2270}, "broker": {"cpu_us_per_req": 27.4},
-            "other_cpu_pct": 3.0, "stored_ok": true,
-        });
-        let calm = "768 k msg/s, 768 MB/s, p50 283 µs, p99 2.27 ms, **27.4 µs/request**";
-        assert_eq!(cell(&result), calm);
-        result["other_cpu_pct"] = json!(26.0);
-        assert_eq!(cell(&result), format!("{calm}*"));
-        result["other_cpu_pct"] = json!(0.5);
-        result["steal_pct"] = json!(5.5);
-        result["stored_ok"] = json!(false);
-        assert_eq!(cell(&result), format!("{calm}*; STORED 0 messages of 0 acknowledged"));
-    }
-
-    #[test]
     fn high_cpu_steal_is_reported() {
         let host = |steal: f64| {
             line(&json!({"client_cpu_pct": 1.0, "other_cpu_pct": 2.0, "steal_pct": steal}))
@@ -330,7 +246,6 @@ mod tests {
     #[test]
     fn anonymous_memory_follows_resident_memory() {
         let result = json!({"mode": "rss", "broker": {"rss_mb": 44.5, "rss_anon_mb": 6.25}});
-        assert_eq!(cell(&result), "**44.5 MB resident**, 6.25 MB anonymous");
         assert_eq!(lines(&result), ["broker      44.5 MB resident, 6.25 MB anonymous"]);
     }
 }

@@ -1,6 +1,7 @@
 //! Resource usage of the broker, this client and the machine, read from `/proc`.
 
 use std::fs;
+use std::time::Duration;
 
 use serde_json::{Map, Value, json};
 
@@ -121,7 +122,7 @@ fn parse_machine(stat: &str, tick: f64) -> (f64, f64) {
 }
 
 /// Returns the megabytes of pages that are dirty or under write-back.
-pub(crate) fn dirty_mb() -> f64 {
+fn dirty_mb() -> f64 {
     let text = fs::read_to_string("/proc/meminfo").unwrap_or_default();
     let lines = text.lines().filter(|l| l.starts_with("Dirty:") || l.starts_with("Writeback:"));
     lines.filter_map(|l| l.split_whitespace().nth(1)?.parse::<f64>().ok()).sum::<f64>() / 1e3
@@ -137,6 +138,19 @@ const DISTURBING: [(&str, f64); 2] = [("other_cpu_pct", 25.0), ("steal_pct", 5.0
 pub(crate) fn disturbance(result: &Value) -> f64 {
     let share = |(name, most): &(&str, f64)| result.get(*name)?.as_f64().map(|part| part / most);
     DISTURBING.iter().filter_map(share).fold(0.0, f64::max)
+}
+
+/// Waits up to `longest` seconds until the machine is nearly idle and has few dirty pages.
+pub(crate) async fn quiet(longest: f64) {
+    let begun = now();
+    while seconds(now() - begun) < longest {
+        let (busy, at) = (machine().0, now());
+        tokio::time::sleep(Duration::from_millis(300)).await;
+        let share = (machine().0 - busy) / seconds(now() - at).max(1e-9);
+        if share < 0.2 && dirty_mb() < 300.0 {
+            return;
+        }
+    }
 }
 
 /// Returns the one-minute load average.

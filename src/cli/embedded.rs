@@ -7,9 +7,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use ottla::{Acks, Batch, Engine, EngineError, NewTopic, Offset, Partition};
-use ottla_benches::{
-    AppendPayload, Appender, BrokerThreads, Embedded, Embedder, Ephemeral, LocalFuture,
-};
+use ottla_benches::{AppendPayload, Appender, BrokerThreads, Embedded, Embedder, LocalFuture};
 
 /// Starts in-process brokers (`Engine`s) for the benchmarks.
 pub(crate) struct Engines;
@@ -38,29 +36,6 @@ impl Embedder for Engines {
             let engine = builder.start().await.map_err(|error| error.to_string())?;
             Ok(Box::new(EmbeddedEngine { engine, _directory: directory }) as Box<dyn Embedded>)
         })
-    }
-
-    fn ephemeral(&self, listens: bool) -> LocalFuture<Result<Box<dyn Ephemeral>, String>> {
-        Box::pin(async move {
-            let builder = Engine::ephemeral();
-            let builder = if listens { builder } else { builder.without_listener() };
-            let engine = builder.start().await.map_err(|error| error.to_string())?;
-            Ok(Box::new(EphemeralEngine(engine)) as Box<dyn Ephemeral>)
-        })
-    }
-}
-
-/// A throwaway in-process broker from `Engine::ephemeral`, the kind that tests use.
-struct EphemeralEngine(Engine);
-
-impl Ephemeral for EphemeralEngine {
-    fn first_append(&self) -> LocalFuture<i16> {
-        let appended = self.0.topic("first").append(Batch::value("started"));
-        Box::pin(async move { appended.await.map_or_else(|error| error.code().code(), |_| 0) })
-    }
-
-    fn stop(self: Box<Self>) -> LocalFuture<()> {
-        Box::pin(self.0.stop())
     }
 }
 

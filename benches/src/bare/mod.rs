@@ -21,8 +21,8 @@ use server::Server;
 use tokio::task::JoinHandle;
 
 use crate::BareOptions;
-use crate::compare::Scratch;
 use crate::error::BenchError;
+use crate::scratch::Scratch;
 use crate::stop::Stop;
 
 /// Serves until SIGINT or SIGTERM. Must be called inside a running actix system.
@@ -107,7 +107,7 @@ mod tests {
                 servers.map(|(it, dir)| Serving::start(it, &ports, &dir.0).unwrap()).collect();
             let words = format!("{words} --bootstrap-server {}", servers[0].address);
             let words: Vec<String> = words.split_whitespace().map(str::to_owned).collect();
-            let bench = crate::compare::parse(&words).unwrap();
+            let bench = crate::Bench::parse(&words).unwrap();
             let report = bench.run_until(&Stop::listen(), None).await.unwrap();
             let entries = |dir: &Path| std::fs::read_dir(dir).unwrap().map(Result::unwrap);
             let stored = dirs.iter().map(|dir| {

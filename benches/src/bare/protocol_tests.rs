@@ -6,8 +6,8 @@ use ottla_wire::record::Compression;
 
 use super::*;
 use crate::batch;
-use crate::compare::Scratch;
 use crate::options::RecordOptions;
+use crate::scratch::Scratch;
 use crate::wire::{frames, parse_produce_response};
 
 /// Handles requests on a server without followers, and adds the responses to `out`.

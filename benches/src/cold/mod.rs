@@ -15,7 +15,6 @@ use serde_json::{Value, json};
 pub(crate) use table::table;
 
 use crate::clock::{SECOND, now, seconds, sleep_until};
-use crate::compare::quiet;
 use crate::consume::{self, ConsumeOptions};
 use crate::error::BenchError;
 use crate::histogram::as_f64;
@@ -24,7 +23,7 @@ use crate::produce::{self, ProduceOptions, RunTopic};
 use crate::report::{Report, is_valid, rounded};
 use crate::stalls::StallMeter;
 use crate::stop::Stop;
-use crate::usage::disturbance;
+use crate::usage::quiet;
 use crate::wire::Client;
 
 /// Benchmark cold reads: a producer alone, alongside a bare file reader, and alongside a consumer.
@@ -206,7 +205,7 @@ async fn filled(
     let mut report = Report::new("cold");
     report.set("fill_bytes", options.fill);
     report.number("fill_mb_per_s", rate);
-    let (mut lines, mut best): (Vec<Value>, Vec<(Scenario, f64)>) = (Vec::new(), Vec::new());
+    let mut lines = Vec::new();
     'rounds: for round in 0..options.rounds {
         let mut order = [Scenario::Alone, Scenario::Bare, Scenario::Consumer];
         // rotate, so that no scenario always runs first
@@ -219,11 +218,6 @@ async fn filled(
             let mut line = taken.json();
             line["round"] = json!(round + 1);
             print_progress(&line);
-            let disturbed = disturbance(&line);
-            if best.iter().all(|(other, least)| *other != turn || disturbed < *least) {
-                report.take_curve("lat", &taken, turn.name());
-                best.push((turn, disturbed));
-            }
             lines.push(line);
         }
     }

@@ -90,7 +90,7 @@ async fn timed(
 ) -> Result<Option<Timed>, BenchError> {
     let program = command.get_program().to_string_lossy().into_owned();
     command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::null());
-    crate::compare::quiet(3.0).await;
+    crate::usage::quiet(3.0).await;
     let of_broker = || broker.and_then(Cpu::of).map_or(0.0, Cpu::total);
     let (begun, before) = (now(), of_broker());
     let child = match command.spawn() {

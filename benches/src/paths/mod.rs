@@ -6,14 +6,15 @@ mod external;
 mod floor;
 mod table;
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
+use std::process::{Command, Stdio};
 
 use serde_json::{Value, json};
 
-use crate::compare::{Scratch, ottla, parse};
+use crate::Bench;
 use crate::embed::Embedder;
 use crate::error::BenchError;
-use crate::handshake::Protocol;
+use crate::scratch::Scratch;
 use crate::startup::BrokerProcess;
 use crate::stop::Stop;
 
@@ -128,9 +129,8 @@ pub async fn paths(options: &PathsOptions, embedder: &dyn Embedder) -> Result<Pa
     let scratch = Scratch::new(options.data.as_deref(), "paths")?;
     let mut lines = Vec::new();
     let address = format!("127.0.0.1:{}", options.port);
-    let mut command = ottla(options.port, &scratch.0)?;
-    command.arg("--override").arg(format!("ottla.cores={}", options.cores));
-    let mut started = BrokerProcess::start(command, Protocol::Kafka, &address, 30.0, &stop).await?;
+    let command = broker_command(options, &scratch.0)?;
+    let mut started = BrokerProcess::start(command, &address, 30.0, &stop).await?;
     let pid = started.pid();
     for round in 1..=options.rounds.max(1) {
         let turn = Round { options, round, address: &address, pid, scratch: &scratch.0 };
@@ -163,7 +163,7 @@ struct Round<'a> {
     round: u32,
     address: &'a str,
     pid: Option<u32>,
-    scratch: &'a std::path::Path,
+    scratch: &'a Path,
 }
 
 impl Round<'_> {
@@ -206,7 +206,7 @@ async fn settle(work: Workload) {
     /// second after its deletion, and that I/O must not overlap the next measurement.
     const DELETED: std::time::Duration = std::time::Duration::from_millis(2_500);
     tokio::time::sleep(DELETED).await;
-    crate::compare::quiet(3.0).await;
+    crate::usage::quiet(3.0).await;
     if work == Workload::Batches {
         // best effort: if this fails, the remaining page faults happen during the benchmark
         _ = tokio::task::spawn_blocking(|| crate::memory::touch(MEGABYTES)).await;
@@ -241,7 +241,7 @@ async fn measure(
         return Err(BenchError::Interrupted);
     }
     settle(work).await;
-    let report = parse(&words)?.run_until(stop, Some(embedder)).await?;
+    let report = Bench::parse(&words)?.run_until(stop, Some(embedder)).await?;
     let mut line = report.json();
     line["path"] = json!(path);
     line["work"] = json!(work.label());
@@ -251,4 +251,25 @@ async fn measure(
     line["cpu_ns_per_msg"] = json!(crate::report::rounded(percent * 1e7 / rate));
     eprintln!("{path} {}: {}", work.label(), crate::text::line(&line));
     Ok(line)
+}
+
+/// Returns the command that runs this executable as a broker with Kafka's guarantees.
+fn broker_command(options: &PathsOptions, scratch: &Path) -> Result<Command, BenchError> {
+    let program = std::env::current_exe();
+    let mut command =
+        Command::new(program.map_err(BenchError::system("cannot locate the current executable"))?);
+    command.arg("start");
+    for setting in [
+        format!("listeners=PLAINTEXT://127.0.0.1:{}", options.port),
+        format!("log.dirs={}", scratch.join("ottla").display()),
+        format!("ottla.cores={}", options.cores),
+        "offsets.topic.num.partitions=8".to_owned(),
+        "ottla.fsync.enable=false".to_owned(),
+        // reclaim a deleted topic's disk space before the next benchmark
+        "log.segment.delete.delay.ms=1000".to_owned(),
+    ] {
+        command.arg("--override").arg(setting);
+    }
+    command.stdout(Stdio::null()).stderr(Stdio::null()).env("RUST_LOG", "warn");
+    Ok(command)
 }

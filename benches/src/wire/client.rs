@@ -41,7 +41,7 @@ pub(crate) async fn connect(address: &str) -> Result<Stream, BenchError> {
 }
 
 /// Opens a plain connection with `TCP_NODELAY` set.
-pub(crate) async fn connect_tcp(address: &str) -> Result<TcpStream, BenchError> {
+async fn connect_tcp(address: &str) -> Result<TcpStream, BenchError> {
     let opening = async {
         let stream = TcpStream::connect(address).await?;
         stream.set_nodelay(true).map(|()| stream)

@@ -10,7 +10,7 @@ mod fields;
 mod messages;
 mod produce;
 
-pub(crate) use client::{Client, Stream, connect, connect_tcp};
+pub(crate) use client::{Client, Stream, connect};
 pub(crate) use fetch::{FetchLimits, FetchStream, Fetched, fetch_request};
 #[cfg(all(target_os = "linux", not(ottla_posix)))]
 pub(crate) use fields::{Fields, Truncated, close_frame, put_length, put_string};

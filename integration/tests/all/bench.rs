@@ -46,7 +46,7 @@ fn measuring(pid: &str) -> Vec<&str> {
 #[test]
 #[cfg(any(not(target_os = "linux"), ottla_posix))]
 fn what_needs_linux_says_so() {
-    for words in ["bare", "engines", "idle --pid 1 --bootstrap-server 127.0.0.1:0"] {
+    for words in ["bare", "idle --pid 1 --bootstrap-server 127.0.0.1:0"] {
         let output = Command::new(binary::ottla()).arg("bench").args(words.split(' ')).output();
         let output = output.expect("the binary runs");
         let said = String::from_utf8_lossy(&output.stderr);

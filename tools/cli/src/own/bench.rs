@@ -3,11 +3,9 @@
 use std::process::ExitCode;
 
 use ottla_benches::{
-    BareOptions, Bench, BenchError, CompareOptions, Comparison, EnginesOptions, FloorsOptions,
-    INTERRUPTED, PathsOptions, bare, compare, engines, engines_text, floors, paths,
+    BareOptions, Bench, BenchError, FloorsOptions, INTERRUPTED, PathsOptions, bare, floors, paths,
 };
 use ottla_tools::kit::{Cluster, Properties, Stop, contexts};
-use serde_json::json;
 
 use crate::build_profile::unoptimised_notice;
 use crate::failure::Failure;
@@ -30,9 +28,7 @@ enum Kind {
     One(Box<Bench>),
     Floors(FloorsOptions),
     Bare(BareOptions),
-    Compare(Box<CompareOptions>),
     Paths(PathsOptions),
-    Engines(EnginesOptions),
 }
 
 /// Runs the benchmark and prints the result.
@@ -61,14 +57,6 @@ pub(crate) fn run(arguments: &Arguments) -> Result<ExitCode, Failure> {
             outcome.map_err(Failure::Bench)?;
             Ok(ExitCode::SUCCESS)
         }
-        Kind::Engines(options) => {
-            let outcome =
-                actix::System::new().block_on(engines(options, Library::get().bench_engines));
-            let report = outcome.map_err(Failure::Bench)?;
-            let json = || report.json().to_string();
-            line(&if as_json || options.json { json() } else { engines_text(&report) })?;
-            Ok(if report.is_valid() { ExitCode::SUCCESS } else { ExitCode::FAILURE })
-        }
         Kind::Paths(options) => {
             let outcome =
                 actix::System::new().block_on(paths(options, Library::get().bench_engines));
@@ -79,21 +67,6 @@ pub(crate) fn run(arguments: &Arguments) -> Result<ExitCode, Failure> {
                 print(&paths.table)?;
             }
             Ok(if paths.valid { ExitCode::SUCCESS } else { ExitCode::FAILURE })
-        }
-        Kind::Compare(options) => {
-            let outcome = actix::System::new().block_on(compare(options));
-            let comparison = outcome.map_err(Failure::Bench)?;
-            let Comparison { table, page, valid, interrupted } = comparison;
-            let (lines, page) = (page.with_extension("jsonl"), page.display().to_string());
-            let lines = lines.display().to_string();
-            let result =
-                json!({"page": page, "lines": lines, "sound": valid, "interrupted": interrupted});
-            arguments.output.print(&format!("{table}\nwrote {page}\n"), &result)?;
-            Ok(match (interrupted, valid) {
-                (true, _) => ExitCode::from(INTERRUPTED),
-                (false, true) => ExitCode::SUCCESS,
-                (false, false) => ExitCode::FAILURE,
-            })
         }
     }
 }
@@ -139,10 +112,6 @@ fn run_one(bench: &Bench) -> Result<ExitCode, Failure> {
         }
     };
     line(&if common.json { report.json().to_string() } else { report.text() })?;
-    if let Some(path) = &common.plot {
-        std::fs::write(path, report.svg())
-            .map_err(|source| Failure::Write { what: path.display().to_string(), source })?;
-    }
     Ok(match (report.was_interrupted(), report.is_valid()) {
         (true, _) => ExitCode::from(INTERRUPTED),
         (false, true) => ExitCode::SUCCESS,
