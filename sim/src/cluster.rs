@@ -33,10 +33,6 @@ const COMMAND_TIMEOUT: Duration = Duration::from_secs(8);
 /// How long to wait for the voters to catch up.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(10);
 const CATCH_UP_POLL_INTERVAL: Duration = Duration::from_millis(500);
-/// The last metadata level at which every node proposes its own changes.
-const OLD_LEVEL: MetadataLevel = MetadataLevel(MetadataLevel::FORWARDING.0 - 1);
-/// How long a new cluster may take to reach that level.
-const LEVEL_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// A machine that the holder alone controls.
 pub(crate) type Held<'a> = MutexGuard<'a, Machine>;
@@ -119,26 +115,6 @@ impl Cluster {
     pub(crate) async fn start(&self) -> Result<(), String> {
         let starts = self.members().into_iter().map(async |id| self.hold(id).await.start().await);
         try_join_all(starts).await?;
-        if self.env.topology.holds_level {
-            Box::pin(self.reach_old_level()).await?;
-        }
-        Ok(())
-    }
-
-    /// Raises a cluster that was formed at the initial level, and waits until all nodes know.
-    async fn reach_old_level(&self) -> Result<(), String> {
-        let deadline = Instant::now() + LEVEL_TIMEOUT;
-        let is_reached = || {
-            let observer = self.env.observer.borrow();
-            observer.running.values().all(|node| node.image.load().metadata_level() >= OLD_LEVEL)
-        };
-        while !is_reached() {
-            if Instant::now() > deadline {
-                return Err(format!("the cluster does not reach metadata level {OLD_LEVEL}"));
-            }
-            self.request_level(OLD_LEVEL).await?;
-            sleep(POLL_INTERVAL).await;
-        }
         Ok(())
     }
 

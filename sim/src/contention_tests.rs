@@ -88,9 +88,3 @@ fn assert_operable(faults: &'static [Fault]) {
 fn a_cluster_backs_up_and_fails_over_while_its_metadata_keeps_changing() {
     assert_operable(&[Fault::Kill]);
 }
-
-#[test]
-#[ignore = "gate"]
-fn a_cluster_backs_up_and_fails_over_while_its_nodes_take_turns_to_propose() {
-    assert_operable(&[Fault::Kill, Fault::OldLevel]);
-}

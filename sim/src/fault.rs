@@ -106,8 +106,7 @@ pub enum Fault {
     SlowLink,
     /// The links of one node, or of all, have a round-trip time of 300 ms.
     DistantLink,
-    /// The metadata level is the last one at which every node proposes its own changes. In the
-    /// swarm, it may rise in mid-run.
+    /// The metadata level is that of the previous release. In the swarm, it may rise in mid-run.
     OldLevel,
     /// ZooKeeper is killed or loses power, and returns at once or after several seconds.
     ZkDown,

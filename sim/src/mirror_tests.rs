@@ -65,6 +65,7 @@ impl SourceNode {
             clock: clock.clone(),
             network: Network::Simulated(Arc::new(cluster.env.net.at(host))),
             entries_per_snapshot: None,
+            first_level: None,
             ..StartOptions::default()
         };
         let broker = Broker::start_with_options(settings, Arc::new(disk.clone()), options).await;

@@ -72,7 +72,7 @@ pub(crate) struct Topology {
     /// Whether the settings have host names instead of IP addresses.
     has_names: bool,
     pub(crate) has_metadata_dir: bool,
-    /// Whether the metadata level rises only on request.
+    /// Whether the metadata level starts at the floor, and rises only on request.
     pub(crate) holds_level: bool,
     has_team: bool,
 }

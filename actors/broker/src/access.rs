@@ -23,7 +23,7 @@ use ottla_metadata::acl::{
 use ottla_metadata::{MetadataImage, SCHEMAS, is_own_registry};
 use ottla_runtime::monotonic_ms;
 use parking_lot::Mutex;
-pub(crate) use token::{NodeToken, TokenDigest, has_broker_without_token};
+pub(crate) use token::{NodeToken, TokenDigest};
 
 /// The number of denials, by type of resource and operation.
 pub(crate) type DenialCounts = BTreeMap<(ResourceKind, Operation), u64>;

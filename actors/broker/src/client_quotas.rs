@@ -138,12 +138,6 @@ impl ClientQuotas {
         self.0[kind as usize].is_some()
     }
 
-    /// Removes one kind of quota.
-    pub(crate) fn without(mut self, kind: QuotaKind) -> Self {
-        self.0[kind as usize] = None;
-        self
-    }
-
     /// Records the use of `amount`, and returns how many milliseconds the connection must pause.
     pub(crate) fn charge(&self, kind: QuotaKind, amount: f64) -> u32 {
         let Some(Limit { rate, share }) = &self.0[kind as usize] else { return 0 };

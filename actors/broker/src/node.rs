@@ -78,6 +78,8 @@ pub struct Node {
     pub metadata_dir: PathBuf,
     /// The entries of the metadata log between two snapshots, if not the default.
     pub(crate) entries_per_snapshot: Option<u64>,
+    /// The metadata level of a new cluster, if not the latest.
+    pub(crate) first_level: Option<ottla_metadata::MetadataLevel>,
     /// The log directories that were found lost at the start.
     pub lost_dirs: Arc<LostDirs>,
     /// The log directories and their actors.

@@ -54,6 +54,7 @@ pub(crate) fn node_with_clock(clock: Clock, cores: usize, settings: Settings) ->
     });
     Arc::new(Node {
         entries_per_snapshot: None,
+        first_level: None,
         shares: Shares::new(&persister, &dynamic),
         image_changes: Default::default(),
         incarnation_id: ottla_runtime::new_id(),

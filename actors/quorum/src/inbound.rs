@@ -19,6 +19,7 @@ use super::view::View;
 use super::voter::Voter;
 use super::wire::{
     Append, AppendOutcome, AppendResponse, Request, Response, SnapshotChunk, SnapshotResponse,
+    StaleResponse,
 };
 use super::write::Writer;
 use super::{checkpoint, stopped};
@@ -37,8 +38,8 @@ pub(super) struct Inbound {
 }
 
 impl Inbound {
-    /// Handles a request of `bytes` bytes, and returns the encoded response.
-    pub(super) async fn handle(&self, request: Request, bytes: usize) -> io::Result<Bytes> {
+    /// Handles a request, and returns the encoded response.
+    pub(super) async fn handle(&self, request: Request) -> io::Result<Bytes> {
         Ok(match request {
             Request::Vote { request, voters } => {
                 self.voter.handle_vote(request, voters).await?.encode()
@@ -46,7 +47,9 @@ impl Inbound {
             Request::Probe(probe) => self.voter.handle_probe(probe).await?.encode(),
             Request::Append(append) => self.append_entries(append).await?.encode(),
             Request::Snapshot(request) => self.install_snapshot(request).await?.encode(),
-            Request::Write(write) => self.writer.write_as_leader(write, bytes).await.encode(),
+            Request::Write { base, is_no_op } => {
+                StaleResponse(self.writer.refuse(base, is_no_op).await).encode()
+            }
             Request::Status => self.members.local_status().unwrap_or_default().encode(),
             Request::SetRole { node, role } => self.members.set_role(node, role).await.encode(),
         })
@@ -90,7 +93,7 @@ impl Inbound {
             self.voter.on_caught_up();
         }
         let token = self.view.lease.lock().token(monotonic_ms());
-        Ok(AppendResponse { outcome, token, accepts_chunks: true })
+        Ok(AppendResponse { outcome, token })
     }
 
     async fn install_snapshot(&self, chunk: SnapshotChunk) -> io::Result<SnapshotResponse> {

@@ -30,7 +30,6 @@ struct Follower {
     token: LeaseToken,
     /// The send time of the last request that it accepted.
     acknowledged_ms: Option<u64>,
-    round_trip_ms: u64,
 }
 
 /// The lease of one node, in its roles as follower and as leader.
@@ -77,10 +76,9 @@ impl Lease {
     }
 
     /// A follower has accepted the request that was sent at `sent_ms`.
-    pub(super) fn on_acknowledged(&mut self, now_ms: u64, from: BrokerId, sent_ms: u64) {
+    pub(super) fn on_acknowledged(&mut self, from: BrokerId, sent_ms: u64) {
         let follower = self.followers.entry(from).or_default();
         follower.acknowledged_ms = follower.acknowledged_ms.max(Some(sent_ms));
-        follower.round_trip_ms = now_ms.saturating_sub(sent_ms);
     }
 
     /// A follower's response carried `token`.
@@ -91,11 +89,6 @@ impl Lease {
     /// The send time of the last request that `node` accepted from this leader.
     pub(super) fn acknowledged_ms(&self, node: BrokerId) -> Option<u64> {
         self.followers.get(&node)?.acknowledged_ms
-    }
-
-    /// The duration of the last request to `node`.
-    pub(super) fn round_trip_ms(&self, node: BrokerId) -> Option<u64> {
-        self.followers.get(&node).map(|follower| follower.round_trip_ms)
     }
 
     /// The latest time by which a majority of `voters` has acknowledged `me` as leader.
@@ -151,9 +144,8 @@ mod tests {
         let mut lease = Lease::new(7);
         lease.on_token(VOTERS[1], LeaseToken::default());
         assert_eq!(lease.renewed_ms(90, ME, &VOTERS), 0, "the voter follows another leader");
-        lease.on_acknowledged(80, VOTERS[1], 30);
+        lease.on_acknowledged(VOTERS[1], 30);
         assert_eq!(lease.renewed_ms(90, ME, &VOTERS), 30);
-        assert_eq!(lease.round_trip_ms(VOTERS[1]), Some(50));
         assert_eq!(lease.renewed_ms(90, BrokerId(4), &VOTERS), 0, "one of three is no majority");
         assert_eq!(lease.renewed_ms(90, ME, &VOTERS[..1]), 90, "a single voter is a majority");
     }
@@ -166,7 +158,7 @@ mod tests {
         lease.on_send(11_000, 3, VOTERS[1]);
         assert!(lease.has_majority(11_999, 3, ME, &VOTERS));
         assert!(!lease.has_majority(12_000, 3, ME, &VOTERS));
-        lease.on_acknowledged(12_100, VOTERS[1], 11_000);
+        lease.on_acknowledged(VOTERS[1], 11_000);
         assert!(lease.has_majority(12_999, 3, ME, &VOTERS));
         assert!(!lease.has_majority(13_000, 3, ME, &VOTERS));
     }

@@ -6,7 +6,7 @@
 //! | Modules | Job |
 //! |---|---|
 //! | `raft`, `inbound`, `voter`, `write`, `read`, `members`, `view` | The running node |
-//! | `election`, `lease`, `rollback`, `turns`, `chunks` | Its decisions, without I/O |
+//! | `election`, `lease`, `rollback`, `chunks` | Its decisions, without I/O |
 //! | `network`, `wire` | Requests to other nodes, and their encoding |
 //! | `log_store`, `state_machine`, `snapshots`, `runtime`, `watch` | openraft's storage and tasks |
 //! | `quorum_state`, `checkpoint`, `log_lock`, `retry` | Small files, and helpers for storage |
@@ -28,7 +28,6 @@ mod rollback;
 mod runtime;
 mod snapshots;
 mod state_machine;
-mod turns;
 mod types;
 mod view;
 mod voter;
@@ -126,9 +125,9 @@ pub type BoxFuture<T> = Pin<Box<dyn Future<Output = T> + Send>>;
 
 /// The replicated log that orders metadata changes.
 pub trait Consensus: Send + Sync {
-    /// Appends `records` as one entry, unless the metadata has changed since the entry at `base`,
-    /// on which they were decided. Resolves when the entry is committed; it is then, or soon after,
-    /// in the stream of committed entries. Without records it only checks `base`.
+    /// Appends `records` as one entry, if this node leads and the metadata has not changed since
+    /// the entry at `base`, on which they were decided. Resolves when the entry is committed; it is
+    /// then, or soon after, in the stream of committed entries. Without records it only checks.
     fn propose(
         &self,
         base: Offset,

@@ -136,7 +136,7 @@ impl Client {
         let mut lease = self.view.lease.lock();
         lease.on_token(self.target, response.token);
         if !matches!(response.outcome, AppendOutcome::HigherVote(_)) {
-            lease.on_acknowledged(monotonic_ms(), self.target, sent_ms);
+            lease.on_acknowledged(self.target, sent_ms);
         }
         Ok(response)
     }
@@ -162,21 +162,13 @@ impl Client {
         if encoded.len() <= MAX_WHOLE_BYTES {
             return self.send(encoded).await;
         }
-        // An empty request first shows whether the logs match and the follower accepts chunks.
-        let is_accepted = |it: &AppendResponse| it.outcome == AppendOutcome::Success;
+        // An empty request first shows whether the logs match.
         let mut response = self.send_heartbeat(vote, prev_log_id, None).await?;
-        if is_accepted(&response) && !response.accepts_chunks {
-            return self.send(encoded).await;
-        }
         for chunk in split(encoded, random()) {
-            if !is_accepted(&response) {
+            if response.outcome != AppendOutcome::Success {
                 break;
             }
             response = self.send_heartbeat(vote, prev_log_id, Some(chunk)).await?;
-            // A follower that was downgraded meanwhile has skipped the chunk.
-            if !response.accepts_chunks {
-                return Err(io::ErrorKind::Unsupported.into());
-            }
         }
         Ok(response)
     }
@@ -198,7 +190,7 @@ impl Client {
             if theirs.partial_cmp(&vote).is_none() {
                 return Err(io::Error::other("the follower has voted for another candidate"));
             }
-            self.view.lease.lock().on_acknowledged(monotonic_ms(), self.target, sent_ms);
+            self.view.lease.lock().on_acknowledged(self.target, sent_ms);
         }
         Ok(vote)
     }
@@ -247,7 +239,7 @@ impl RaftNetworkV2<TypeConfig> for Client {
     }
 
     async fn vote(&mut self, request: VoteRequest, _: RPCOption) -> Rpc<VoteResponse> {
-        let voters = Some(self.view.metrics(voters_of));
+        let voters = self.view.metrics(voters_of);
         let (term, request) = (term_of(&request.vote), Request::Vote { request, voters });
         let mut response: VoteResponse =
             self.view.call(self.target, &request).await.map_err(unreachable)?;

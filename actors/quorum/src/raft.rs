@@ -504,9 +504,8 @@ impl RaftConsensus {
     /// # Errors
     /// The request is malformed or cannot be decided now, or this node has stopped.
     pub fn handle_request(&self, request: &[u8]) -> BoxFuture<io::Result<Bytes>> {
-        let (node, bytes, request) =
-            (Arc::clone(&self.node), request.len(), Request::decode(request));
-        Box::pin(async move { node.handle(request?, bytes).await })
+        let (node, request) = (Arc::clone(&self.node), Request::decode(request));
+        Box::pin(async move { node.handle(request?).await })
     }
 }
 

@@ -30,7 +30,7 @@ const BYTES_PER_MS: u64 = 625;
 pub(super) type Metrics = RaftMetrics<TypeConfig>;
 
 /// The time that `bytes` may take on the slowest supported link.
-pub(super) fn transfer_ms(bytes: usize) -> u64 {
+fn transfer_ms(bytes: usize) -> u64 {
     bytes as u64 / BYTES_PER_MS
 }
 

@@ -148,23 +148,23 @@ impl Voter {
         })
     }
 
-    /// Responds to a candidate. `voters` are those of its membership; the first release sends none.
+    /// Responds to a candidate. `voters` are those of its membership.
     /// Fails if the candidate cannot be checked now.
     pub(super) async fn handle_vote(
         &self,
         mut request: VoteRequest,
-        voters: Option<Vec<BrokerId>>,
+        voters: Vec<BrokerId>,
     ) -> io::Result<VoteResponse> {
         let candidate = candidate_of(&request.vote);
         self.view.timer.lock().on_candidate(candidate, term_of(&request.vote).saturating_sub(1));
         self.view.timer_changed.notify_one();
-        if let Some(voters) = self.confirming_voters(request.last_log_id, voters)
+        if let Some(voters) = self.confirming_voters(request.last_log_id, Some(voters))
             && (voters.len() < 2
                 || !confirms_candidate(&request, &self.probe_others(&voters, candidate).await))
         {
             return Err(io::ErrorKind::NotConnected.into());
         }
-        // Proposals go to the leader, so one that can send but not be reached would stop them all.
+        // Commands go to the leader, so one that can send but not be reached would stop them all.
         if self.configured.contains(&candidate) && !self.view.peers.is_reachable(candidate).await {
             return Err(io::ErrorKind::NotConnected.into());
         }
@@ -312,11 +312,7 @@ impl Voter {
         let probe = Request::Probe(Probe { sender: view.me, last_log_id, pre_vote_term, voters });
         Box::pin(async move {
             let response = view.call::<ProbeResponse>(voter, &probe).await.ok();
-            // The first release has no pre-vote, but reports its vote and log.
-            let granted = response.map(|ProbeResponse { state, granted }| {
-                let leads = state.vote.is_committed() && candidate_of(&state.vote) == voter;
-                granted.unwrap_or(!leads && state.last_log_id <= last_log_id)
-            });
+            let granted = response.and_then(|it| it.granted);
             PreVoteResult { round, voter, granted }
         })
     }

@@ -8,20 +8,19 @@
 //!               tag 0: the leader has no majority · tag 1: chunk
 //!   2 snapshot  vote · last log id · membership · id · position i64 · bytes · is last
 //!   3 write     base offset i64 · whether there are records · those, as an entry
-//!               tag 0: proposer i32
 //!   4 status    nothing more
 //!   5 set role  node i32 · role i8
 //! response    outcome i8 · …
 //!   to vote     tag 0: whether the pre-vote is granted
-//!   to append   token · tag 0: the node accepts chunks
+//!   to append   token · tag 0, empty: 0.4.0 sends no chunks without it
 //! vote        term i64 · node i32 · whether a majority granted it
 //! log id      offset i64 (-1: none) · term i64
 //! token       process i64 · milliseconds on its clock i64
 //! chunk       transfer i64 · position i64 · whether it is the last · bytes
 //! ```
 //!
-//! Each message ends with tagged fields (KIP-482). The first release skips them all, so whatever
-//! was added since is a tagged field. A vote request for term 0, which nobody grants, is a probe.
+//! Each message ends with tagged fields (KIP-482). A node skips those that it does not know. A
+//! vote request for term 0, which nobody grants, is a probe.
 
 use std::io;
 
@@ -40,8 +39,7 @@ use super::types::{
     VoteResponse, candidate_of, epoch_of, from_log_entry, from_membership, log_id, node_id,
     offset_of, term_of, to_batch, to_membership,
 };
-use super::write::Outcome;
-use super::{Proposed, QuorumRole, RoleChangeError};
+use super::{QuorumRole, RoleChangeError};
 
 /// A request from one node to another.
 #[derive(Debug)]
@@ -49,12 +47,16 @@ pub(super) enum Request {
     Vote {
         request: VoteRequest,
         /// The voters in the candidate's membership.
-        voters: Option<Vec<BrokerId>>,
+        voters: Vec<BrokerId>,
     },
     Probe(Probe),
     Append(Append),
     Snapshot(SnapshotChunk),
-    Write(Write),
+    /// A proposal, which only 0.4.0 sends. Its records are dropped.
+    Write {
+        base: Offset,
+        is_no_op: bool,
+    },
     Status,
     SetRole {
         node: BrokerId,
@@ -69,8 +71,8 @@ pub(super) struct Probe {
     pub(super) last_log_id: Option<LogId>,
     /// The sender's current term, if it asks for a pre-vote.
     pub(super) pre_vote_term: Option<u64>,
-    /// The voters that an empty or restored node must reach before it grants the pre-vote. Releases
-    /// up to 0.3.0 send none.
+    /// The voters that an empty or restored node must reach before it grants the pre-vote. A
+    /// restored sender names none.
     pub(super) voters: Option<Vec<BrokerId>>,
 }
 
@@ -105,7 +107,6 @@ pub(super) enum AppendOutcome {
 pub(super) struct AppendResponse {
     pub(super) outcome: AppendOutcome,
     pub(super) token: LeaseToken,
-    pub(super) accepts_chunks: bool,
 }
 
 /// A part of a snapshot.
@@ -120,14 +121,9 @@ pub(super) struct SnapshotChunk {
     pub(super) is_last: bool,
 }
 
-/// A proposal.
+/// The response to [`Request::Write`]: the base is outdated, and the image is at this offset.
 #[derive(Debug)]
-pub(super) struct Write {
-    /// -1 for all nodes of the first release.
-    pub(super) proposer: BrokerId,
-    pub(super) base: Offset,
-    pub(super) records: Vec<MetadataRecord>,
-}
+pub(super) struct StaleResponse(pub(super) Offset);
 
 /// The status of the quorum, as its leader knows it.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -351,7 +347,10 @@ fn read_vote_request(fields: &mut Fields<'_>) -> Read<Request> {
             pre_vote_term,
             voters,
         }),
-        _ => Request::Vote { request: VoteRequest::new(vote, last_log_id), voters },
+        _ => Request::Vote {
+            request: VoteRequest::new(vote, last_log_id),
+            voters: voters.ok_or(Malformed)?,
+        },
     })
 }
 
@@ -362,14 +361,7 @@ fn read_write(fields: &mut Fields<'_>) -> Read<Request> {
         Some(Ok((_, _, LogEntry::Records(records)))) => records,
         Some(_) => return Err(Malformed),
     };
-    let mut proposer = BrokerId(-1);
-    fields.tagged(|tag, field| {
-        if tag == 0 {
-            proposer = BrokerId(field.i32()?);
-        }
-        Ok(())
-    })?;
-    Ok(Request::Write(Write { proposer, base, records }))
+    Ok(Request::Write { base, is_no_op: records == [MetadataRecord::NoOp] })
 }
 
 impl Request {
@@ -380,7 +372,7 @@ impl Request {
                 out.i8(0);
                 put_vote(&mut out, &request.vote);
                 put_id(&mut out, request.last_log_id.as_ref());
-                tags.extend(voters.as_deref().map(voters_tag));
+                tags.push(voters_tag(voters));
             }
             Self::Probe(Probe { sender, last_log_id, pre_vote_term, voters }) => {
                 out.i8(0);
@@ -403,16 +395,7 @@ impl Request {
                 out.bytes(&request.data);
                 out.bool(request.is_last);
             }
-            Self::Write(Write { proposer, base, records }) => {
-                out.i8(3);
-                out.i64(base.0);
-                out.bool(!records.is_empty());
-                if !records.is_empty() {
-                    let entry = LogEntry::Records(records.clone());
-                    out.bytes(&encode_entry(&entry, Offset::ZERO, LeaderEpoch(0), wall_ms));
-                }
-                tags.push(tag(0, |out| out.i32(proposer.0)));
-            }
+            Self::Write { .. } => unreachable!("only the leader proposes"),
             Self::Status => out.i8(4),
             Self::SetRole { node, role } => {
                 out.i8(5);
@@ -546,16 +529,11 @@ impl Response for AppendResponse {
             3 => AppendOutcome::HigherVote(read_vote(fields)?),
             _ => return Err(Malformed),
         };
-        Ok(Self { outcome, token: read_token(fields)?, accepts_chunks: false })
+        Ok(Self { outcome, token: read_token(fields)? })
     }
 
     fn tags(&self) -> Tags {
-        self.accepts_chunks.then(|| tag(0, |_| {})).into_iter().collect()
-    }
-
-    fn read_tag(&mut self, tag: u32, _: &mut Fields<'_>) -> Read<()> {
-        self.accepts_chunks |= tag == 0;
-        Ok(())
+        vec![tag(0, |_| {})]
     }
 }
 
@@ -635,33 +613,13 @@ impl Response for Result<(), RoleChangeError> {
     }
 }
 
-impl Response for Outcome {
-    fn put(&self, out: &mut Writer) {
-        match self {
-            Self::Committed(at) => {
-                out.i8(0);
-                put_id(out, Some(&log_id(at.offset, at.epoch)));
-            }
-            Self::Stale(last) => {
-                out.i8(1);
-                out.i64(last.0);
-            }
-            Self::NotLeader => out.i8(2),
-            Self::Rejected => out.i8(3),
-        }
-    }
-
-    fn read(fields: &mut Fields<'_>) -> Read<Self> {
-        match fields.i8()? {
-            0 => {
-                let id = read_id(fields)?.ok_or(Malformed)?;
-                Ok(Self::Committed(Proposed { offset: offset_of(&id), epoch: epoch_of(&id) }))
-            }
-            1 => Ok(Self::Stale(Offset(fields.i64()?))),
-            2 => Ok(Self::NotLeader),
-            3 => Ok(Self::Rejected),
-            _ => Err(Malformed),
-        }
+impl StaleResponse {
+    pub(super) fn encode(&self) -> Bytes {
+        let mut out = Writer::default();
+        out.i8(1);
+        out.i64(self.0.0);
+        out.no_tagged();
+        out.into()
     }
 }
 
@@ -669,21 +627,19 @@ impl Response for Outcome {
 mod tests {
     use super::*;
 
-    /// The vote (term 3, node 1, committed), as the first release encodes it.
+    /// The vote (term 3, node 1, committed), as 0.4.0 encodes it.
     const VOTE: [u8; 13] = [0, 0, 0, 0, 0, 0, 0, 3, 0, 0, 0, 1, 1];
     const NO_LOG_ID: [u8; 16] = [0xff; 16];
 
     #[test]
-    fn messages_of_the_first_release_get_safe_defaults() {
+    fn the_previous_release_has_the_same_bytes() {
         let heartbeat = [&[1][..], &VOTE, &NO_LOG_ID, &[1], &NO_LOG_ID, &[0; 16], &[0]].concat();
         let request = Request::decode(&heartbeat).unwrap();
         assert!(matches!(request, Request::Append(Append { has_majority: true, chunk: None, .. })));
         assert_eq!(request.encode(0), heartbeat);
-        assert!(!AppendResponse::decode(&[0; 18]).unwrap().accepts_chunks);
-        let state = [&[0][..], &VOTE, &NO_LOG_ID, &[0]].concat();
-        assert_eq!(ProbeResponse::decode(&state).unwrap().granted, None);
-        let write = Request::decode(&[3, 0, 0, 0, 0, 0, 0, 0, 9, 0, 0]).unwrap();
-        assert!(matches!(write, Request::Write(Write { proposer: BrokerId(-1), .. })));
+        let accepts_chunks = [&[0; 17][..], &[1, 0, 0]].concat();
+        assert_eq!(AppendResponse::decode(&accepts_chunks).unwrap().encode(), accepts_chunks);
+        assert_eq!(*StaleResponse(Offset(9)).encode(), [1, 0, 0, 0, 0, 0, 0, 0, 9, 0]);
     }
 
     #[test]

@@ -29,8 +29,6 @@ const MERGE_FAN_IN: usize = 16;
 pub struct Policy<'a> {
     /// `ottla.backup.retention.ms`.
     pub retention_ms: i64,
-    /// Whether every node can read a commit that merges extents.
-    pub may_merge: bool,
     /// Returns the tiered logs. It is called only when merging is due.
     pub tiered_logs: &'a dyn Fn() -> BTreeMap<LogKey, MergeLimits>,
 }
@@ -139,7 +137,7 @@ impl Bucket {
             let result = match task {
                 Task::Checkpoint => self.checkpoint_if_due(state, &catalog, retention).await,
                 Task::Merge => Box::pin(self.merge(state, &catalog, policy)).await,
-                Task::Repack => Box::pin(self.repack(state, &catalog, policy)).await,
+                Task::Repack => Box::pin(self.repack(state, &catalog)).await,
                 Task::Collect => self.collect(state, &catalog, retention).await,
             };
             match result {

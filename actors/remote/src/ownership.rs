@@ -155,7 +155,7 @@ impl Bucket {
             Standing::Writer => {
                 // The claim after the challenge then need not replay the commits again.
                 self.publish(head.clone());
-                image.tracks_bucket_owner() && !self.is_ownership_confirmed()
+                !self.is_ownership_confirmed()
             }
             Standing::Fenced(BucketFence::Replaced)
                 if self.was_replaced_before_upgrade(image, head).await? =>
@@ -248,18 +248,13 @@ impl Bucket {
         mut commit: Commit,
     ) -> Result<Commit, BucketError> {
         let Some(ownership) = self.ownership.get() else { return Ok(commit) };
-        // A broker whose image lags behind the upgrade must not commit unannounced.
-        let mut image = ownership.log.image();
-        if !image.tracks_bucket_owner() {
-            image = ownership.current_image().await?;
-        }
-        if !image.tracks_bucket_owner() || matches!(commit.action, Action::Claim { .. }) {
+        if matches!(commit.action, Action::Claim { .. }) {
             return Ok(commit);
         }
         if self.is_timeline_outdated(base) {
             return Err(BucketError::Conflict);
         }
-        let timeline = Timeline { id: base.timeline(), ..image.timeline() };
+        let timeline = Timeline { id: base.timeline(), ..ownership.log.image().timeline() };
         let proposed = Announcement { parent: base.id(), tag: (random() as u32).max(1) };
         ownership.change(timeline, WriterChange::Announce(proposed)).await?;
         let recorded = ownership.log.image().bucket_writer().announcement_after(base.id());

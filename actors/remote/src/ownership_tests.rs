@@ -47,6 +47,9 @@ impl MetadataLog for Log {
     }
 }
 
+/// The level of 0.2.0, which did not keep track of who writes to the bucket.
+const UNTRACKED: MetadataLevel = MetadataLevel(7);
+
 fn level(level: MetadataLevel) -> MetadataRecord {
     MetadataRecord::FeatureLevel { name: METADATA_LEVEL_FEATURE.to_owned(), level: level.0 }
 }
@@ -61,8 +64,17 @@ impl Node {
     fn start(store: &MemoryStore, records: &[MetadataRecord]) -> Self {
         let node = Self { log: Log::default(), bucket: open(store) };
         node.log.append(records);
-        node.bucket.attach(Box::new(node.log.clone()));
+        if node.log.image().tracks_bucket_owner() {
+            node.bucket.attach(Box::new(node.log.clone()));
+        }
         node
+    }
+
+    fn upgrade(&self) {
+        if !self.log.image().tracks_bucket_owner() {
+            self.log.append(&[level(MetadataLevel::LATEST)]);
+            self.bucket.attach(Box::new(self.log.clone()));
+        }
     }
 
     async fn owner(store: &MemoryStore, initial: MetadataLevel) -> Self {
@@ -129,15 +141,14 @@ impl Node {
 
 #[test]
 fn a_disk_that_is_behind_writes_nothing_even_if_it_is_from_before_the_upgrade() {
-    for (initial, fence) in [
-        (MetadataLevel::BUCKET, BucketFence::Replaced),
-        (MetadataLevel::LATEST, BucketFence::Behind),
-    ] {
+    for (initial, fence) in
+        [(UNTRACKED, BucketFence::Replaced), (MetadataLevel::LATEST, BucketFence::Behind)]
+    {
         simulate(1, async |store| {
             let owner = Node::owner(&store, initial).await;
             let copy = owner.copy(&store);
             for node in [&owner, &copy] {
-                node.log.append(&[level(MetadataLevel::LATEST)]);
+                node.upgrade();
             }
             owner.copy(&store).take_point().await.unwrap();
             let before = store.objects();
@@ -158,14 +169,14 @@ fn an_upgraded_copy_is_fenced_if_the_original_has_started_again_without_the_upgr
                 RegisterBrokerRecord { broker_epoch, incarnation_id, ..Default::default() };
             node.log.append(&[MetadataRecord::RegisterBroker(record)]);
         };
-        let original = Node::owner(&store, MetadataLevel::BUCKET).await;
+        let original = Node::owner(&store, UNTRACKED).await;
         let copy = original.copy(&store);
         register(&original, 5);
         original.take_point().await.unwrap();
         let upgraded = original.copy(&store);
         for (node, broker_epoch) in [(&copy, 5), (&upgraded, 6)] {
             register(node, broker_epoch);
-            node.log.append(&[level(MetadataLevel::LATEST)]);
+            node.upgrade();
         }
         copy.assert_fenced(BucketFence::Behind).await;
         upgraded.take_point().await.unwrap();
@@ -175,10 +186,10 @@ fn an_upgraded_copy_is_fenced_if_the_original_has_started_again_without_the_upgr
 #[test]
 fn a_cluster_that_lost_its_bucket_before_the_upgrade_still_accepts_records() {
     simulate(1, async |store| {
-        let owner = Node::owner(&store, MetadataLevel::BUCKET).await;
+        let owner = Node::owner(&store, UNTRACKED).await;
         Node::restored(&store).await.take_point().await.unwrap();
         let upgraded = owner.copy(&store);
-        upgraded.log.append(&[level(MetadataLevel::LATEST)]);
+        upgraded.upgrade();
         upgraded.assert_fenced(BucketFence::ReplacedBeforeUpgrade).await;
         assert_eq!(upgraded.log.image().bucket_writer().refusal(), None);
         upgraded.take_over().await;

@@ -26,7 +26,7 @@ impl Bucket {
         let Some(min_extents) = state.maintenance.merge_min_extents else { return Ok(()) };
         let tiered = (policy.tiered_logs)();
         let mut runs = Vec::new();
-        if policy.may_merge && !tiered.is_empty() {
+        if !tiered.is_empty() {
             let catalog = Arc::clone(catalog);
             let lost = state.maintenance.audit.lost_packs();
             runs = blocking(move || small_runs(&catalog, &tiered, min_extents, &lost)).await?;
@@ -43,7 +43,6 @@ impl Bucket {
         &self,
         state: &mut ChainState,
         catalog: &Arc<Catalog>,
-        policy: &Policy<'_>,
     ) -> Result<(), BucketError> {
         let progress = &mut state.maintenance;
         let Some(before) = progress.repack_before else { return Ok(()) };
@@ -62,7 +61,7 @@ impl Bucket {
             return Ok(());
         }
         // Deleted records that moved to a new pack would miss their deadline.
-        if policy.may_merge && !runs.is_empty() {
+        if !runs.is_empty() {
             return self.commit_runs(state, catalog, runs).await;
         }
         let parts = self.read_parts(packs, PARALLEL_PACKS, &mut progress.audit.unreadable).await?;

@@ -97,10 +97,10 @@ impl Bucket {
     /// Whether the cluster has been upgraded since it wrote `head`. A copy with the earlier release
     /// would go on writing to that timeline, because it checks no announcements.
     pub(crate) fn is_timeline_outdated(&self, head: &Catalog) -> bool {
-        self.ownership.get().map(|it| it.log.image()).is_some_and(|image| {
-            let has_announced = !image.bucket_writer().announcements.is_empty();
-            image.tracks_bucket_owner() && !has_announced && !head.is_claim()
-        })
+        self.ownership
+            .get()
+            .map(|it| it.log.image())
+            .is_some_and(|image| image.bucket_writer().announcements.is_empty() && !head.is_claim())
     }
 
     /// Takes the bucket over from the cluster's own outdated timeline.

@@ -139,11 +139,7 @@ impl Cluster {
                 let cut_ms = now().wall_ms - 500;
                 self.commit_point(&base, Changes::default(), cut_ms, found.needs_full_commit).await;
             }
-            let policy = Policy {
-                retention_ms: RETENTION_MS,
-                may_merge: true,
-                tiered_logs: &Default::default,
-            };
+            let policy = Policy { retention_ms: RETENTION_MS, tiered_logs: &Default::default };
             self.bucket.maintain(&self.identity, &policy).await.unwrap();
         }
     }

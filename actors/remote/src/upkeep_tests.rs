@@ -44,14 +44,14 @@ impl Cluster {
     }
 
     /// Does all maintenance that is due, with every log tiered under the retention `topic_ms`.
-    async fn maintain_tiered(&self, topic_ms: i64, may_merge: bool) {
+    async fn maintain_tiered(&self, topic_ms: i64) {
         let catalog = self.bucket.catalog().unwrap();
         let retention = tiering::Retention { ms: topic_ms, bytes: -1 };
         let tiered_logs = || -> BTreeMap<_, _> {
             let logs = catalog.logs.iter();
             logs.map(|(key, log)| (*key, MergeLimits { end: log.end, retention })).collect()
         };
-        let policy = Policy { retention_ms: WEEK_MS, may_merge, tiered_logs: &tiered_logs };
+        let policy = Policy { retention_ms: WEEK_MS, tiered_logs: &tiered_logs };
         while self.bucket.maintain(&self.identity, &policy).await.unwrap() {}
     }
 
@@ -75,7 +75,7 @@ fn the_catalog_of_quiet_tiered_logs_does_not_grow_with_their_writes() {
         for round in 1..=3_000 {
             let catalog = cluster.append(20, 1, &[]).await;
             tokio::time::sleep(Duration::from_secs(10)).await;
-            cluster.maintain_tiered(-1, true).await;
+            cluster.maintain_tiered(-1).await;
             let maintained = cluster.bucket.catalog().unwrap();
             if maintained.sequence > catalog.sequence {
                 peak = peak.max(catalog.encode().len());
@@ -95,7 +95,7 @@ fn the_catalog_of_quiet_tiered_logs_does_not_grow_with_their_writes() {
 
 #[test]
 fn merging_keeps_records_aborts_and_the_precision_of_retention() {
-    for (topic_ms, may_merge, extents) in [(-1, true, 1), (100_000, true, 4), (-1, false, 40)] {
+    for (topic_ms, extents) in [(-1, 1), (100_000, 4)] {
         simulate(1, async |store| {
             let cluster = Cluster::new(&store);
             let aborted = [(3, 12), (5, 25)].map(|(first, last)| AbortedTxn {
@@ -108,7 +108,7 @@ fn merging_keeps_records_aborts_and_the_precision_of_retention() {
                 cluster.append(2, 1, &aborted).await;
             }
             tokio::time::sleep(Duration::from_secs(3_600)).await;
-            cluster.maintain_tiered(topic_ms, may_merge).await;
+            cluster.maintain_tiered(topic_ms).await;
             let head = open(&store).head().await.unwrap();
             let log = head.log(key(1)).unwrap();
             assert_eq!(log.extents.len(), extents);

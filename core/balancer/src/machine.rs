@@ -3,9 +3,7 @@
 use std::collections::BTreeMap;
 
 use ottla_metadata::reports::BalancerReport;
-use ottla_metadata::{
-    BalancerChange, COMMAND_RATE, ConfigResource, MetadataImage, MetadataLevel, MoveReason,
-};
+use ottla_metadata::{BalancerChange, COMMAND_RATE, ConfigResource, MetadataImage, MoveReason};
 use ottla_placement::{Goal, Plan, Reason, Violation};
 use ottla_wire::base::BrokerId;
 
@@ -61,8 +59,7 @@ impl Balancer {
         if !has_news && now_ms < term.next_round_ms {
             return Step::Wait { ms: term.next_round_ms - now_ms };
         }
-        let needs_reports = image.metadata_level() >= MetadataLevel::BALANCER
-            && (term.is_busy || now_ms >= term.settled_ms(&self.config));
+        let needs_reports = term.is_busy || now_ms >= term.settled_ms(&self.config);
         let brokers = image.brokers().filter(|it| needs_reports && it.is_active());
         Step::Round { brokers: brokers.map(|it| it.id).collect() }
     }
@@ -158,9 +155,7 @@ impl Term {
         // A lost broker stops counting once its replicas have been replaced.
         let down = survey.assigned.iter().filter(|id| !survey.conditions[*id].is_up()).count();
         let all = down + survey.conditions.values().filter(|it| it.is_up()).count();
-        if survey.image.metadata_level() < MetadataLevel::BALANCER {
-            Some(Obstacle::OldLevel)
-        } else if down * 3 > all && survey.config.mode > Mode::Off {
+        if down * 3 > all && survey.config.mode > Mode::Off {
             Some(Obstacle::TooManyDown { down, all })
         } else if survey.now_ms < self.settled_ms(survey.config) {
             Some(Obstacle::NewlyActive)

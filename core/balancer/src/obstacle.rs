@@ -3,7 +3,6 @@
 use std::fmt;
 use std::mem::discriminant;
 
-use ottla_metadata::MetadataLevel;
 use ottla_metadata::reports::ReportedObstacle;
 use ottla_placement::{Obstacle as PlanObstacle, Reason};
 use ottla_wire::base::TopicPartition;
@@ -15,7 +14,6 @@ const MAX_PER_KIND: usize = 3;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Obstacle {
-    OldLevel,
     TooManyDown {
         down: usize,
         all: usize,
@@ -72,10 +70,6 @@ impl Obstacle {
 impl fmt::Display for Obstacle {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::OldLevel => {
-                let level = MetadataLevel::BALANCER;
-                write!(f, "moves need metadata level {level}: upgrade all nodes")
-            }
             Self::TooManyDown { down, all } => write!(
                 f,
                 "no move starts while over a third of the brokers are down ({down} of {all}): \

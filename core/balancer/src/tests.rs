@@ -7,7 +7,7 @@ use ottla_metadata::{
     COMMAND_RATE, ConfigRecord, ConfigResource, IsrChange, MetadataImage, MetadataRecord,
     PartitionAlteration, PartitionImage, PartitionOperation, PartitionRecord, RegisterBrokerRecord,
     ResourceType, TopicRecord, alter_isr, alter_partitions, apply_balancer_changes, decode_records,
-    encode_records, fence_brokers, initial_balancer_mode, register_broker, upgrade_level,
+    encode_records, fence_brokers, initial_balancer_mode, register_broker,
 };
 use ottla_wire::base::{BrokerId, TopicId, TopicPartition};
 
@@ -39,7 +39,6 @@ impl Rig {
         let mut rig = Self::default();
         rig.apply(initial_balancer_mode(&rig.image));
         (1..=brokers).for_each(|id| rig.start(id, None));
-        rig.apply(upgrade_level(&rig.image, &[]));
         rig.create("t", &[10 * GB; 12]);
         rig
     }

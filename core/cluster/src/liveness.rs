@@ -86,12 +86,10 @@ struct Holder {
 }
 
 impl Contact {
-    /// Older releases do not tell their `incarnation`.
-    fn hear(&mut self, now_ms: u64, incarnation: Option<Uuid>) {
+    fn hear(&mut self, now_ms: u64, incarnation: Uuid) {
         (self.heard_ms, self.lost_ms) = (self.heard_ms.max(now_ms), None);
         if let Some(session) = &mut self.session
-            && (incarnation.is_none_or(|it| it == session.incarnation)
-                || Bug::SuccessorRenewsSession.is_planted())
+            && (incarnation == session.incarnation || Bug::SuccessorRenewsSession.is_planted())
         {
             session.renewed_ms = session.renewed_ms.max(now_ms);
         }
@@ -157,22 +155,17 @@ impl Liveness {
     }
 
     /// A voter has accepted a connection. That renews no session, because it takes no disk.
-    pub fn on_handshake(&mut self, now_ms: u64, node: BrokerId, incarnation: Option<Uuid>) {
+    pub fn on_handshake(&mut self, now_ms: u64, node: BrokerId, incarnation: Uuid) {
         let contact = self.contact(node);
         (contact.heard_ms, contact.refused_ms, contact.lost_ms) = (now_ms, 0, None);
-        if let Some(incarnation) = incarnation {
-            contact.claim(now_ms, incarnation);
-        }
+        contact.claim(now_ms, incarnation);
     }
 
-    /// A voter has responded to a request of the quorum. Older releases do not tell their
-    /// `incarnation`.
-    pub fn on_response(&mut self, now_ms: u64, node: BrokerId, incarnation: Option<Uuid>) {
+    /// A voter has responded to a request of the quorum.
+    pub fn on_response(&mut self, now_ms: u64, node: BrokerId, incarnation: Uuid) {
         let contact = self.contact(node);
         contact.hear(now_ms, incarnation);
-        if let Some(incarnation) = incarnation {
-            contact.claim(now_ms, incarnation);
-        }
+        contact.claim(now_ms, incarnation);
     }
 
     /// An observer has polled. Returns false, and ignores it, if another live process has its id.
@@ -181,7 +174,7 @@ impl Liveness {
         let contact = self.contact(node);
         let is_accepted = contact.claim(now_ms, incarnation);
         if is_accepted {
-            contact.hear(now_ms, Some(incarnation));
+            contact.hear(now_ms, incarnation);
         }
         is_accepted
     }

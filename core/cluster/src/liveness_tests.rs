@@ -16,7 +16,7 @@ fn run(
     let image = three_brokers();
     (from_ms..from_ms + 60_000).step_by(100).find_map(|now_ms| {
         let mut out = Vec::new();
-        machine.on_response(now_ms, BrokerId(3), None);
+        machine.on_response(now_ms, BrokerId(3), FIRST);
         each(machine, now_ms);
         machine.on_tick(now_ms, Some(1), &image, &mut out);
         assert!(out.iter().all(|fence| fence.broker == FAILING), "{out:?}");
@@ -61,19 +61,19 @@ fn a_pause_of_the_controller_is_subtracted_from_the_silence() {
 fn only_the_registered_process_renews_a_session_and_not_by_connecting() {
     let timed_out = Some((MIN_SESSION_MS, "session timed out"));
     let respond =
-        |process| move |it: &mut Liveness, now_ms| it.on_response(now_ms, FAILING, Some(process));
+        |process| move |it: &mut Liveness, now_ms| it.on_response(now_ms, FAILING, process);
     assert_eq!(run(&mut machine(), START, respond(FIRST)), None);
     assert_eq!(run(&mut machine(), START, respond(SECOND)), timed_out);
     let poll = |it: &mut Liveness, now_ms| assert!(it.on_poll(now_ms, FAILING, SECOND));
     assert_eq!(run(&mut machine(), START, poll), timed_out);
-    let connect = |it: &mut Liveness, now_ms| it.on_handshake(now_ms, FAILING, Some(FIRST));
+    let connect = |it: &mut Liveness, now_ms| it.on_handshake(now_ms, FAILING, FIRST);
     assert_eq!(run(&mut machine(), START, connect), timed_out);
 }
 
 #[test]
 fn an_active_controller_that_is_still_starting_fences_its_predecessor() {
     let mut successor = Liveness::new(FAILING, SECOND, 0);
-    let others = |it: &mut Liveness, now_ms| it.on_response(now_ms, BrokerId(1), None);
+    let others = |it: &mut Liveness, now_ms| it.on_response(now_ms, BrokerId(1), FIRST);
     assert_eq!(run(&mut successor, START, others), Some((MIN_SESSION_MS, "session timed out")));
     assert_eq!(run(&mut Liveness::new(FAILING, FIRST, 0), START, others), None);
 }
@@ -83,7 +83,7 @@ fn a_lowered_session_timeout_applies_once_the_earlier_leases_have_expired() {
     let mut machine = machine();
     machine.on_image(START, &with_session(&three_brokers(), 1, 9_000), &three_brokers());
     assert_eq!(run(&mut machine, START, |_, _| {}).unwrap().0, 9_000);
-    machine.on_response(3 * START, FAILING, None);
+    machine.on_response(3 * START, FAILING, FIRST);
     assert_eq!(run(&mut machine, 3 * START, |_, _| {}).unwrap().0, MIN_SESSION_MS);
 }
 
@@ -92,17 +92,17 @@ fn a_transfer_extends_the_session_once() {
     let retry = |machine: &mut Liveness, now_ms| machine.on_send(now_ms, FAILING, 1_000_000);
     let mut machine = machine();
     assert_eq!(run(&mut machine, START, retry).unwrap().0, MIN_SESSION_MS + 2_000);
-    machine.on_response(3 * START, FAILING, None);
+    machine.on_response(3 * START, FAILING, FIRST);
     assert_eq!(run(&mut machine, 3 * START, |_, _| {}).unwrap().0, MIN_SESSION_MS);
 }
 
 #[test]
 fn one_live_process_holds_a_session() {
     let mut machine = machine();
-    machine.on_response(START, FAILING, Some(FIRST));
+    machine.on_response(START, FAILING, FIRST);
     assert!(!machine.on_poll(START + MIN_SESSION_MS - 1, FAILING, SECOND));
     assert!(machine.on_poll(START + MIN_SESSION_MS, FAILING, SECOND));
-    machine.on_response(START + MIN_SESSION_MS, FAILING, Some(FIRST));
+    machine.on_response(START + MIN_SESSION_MS, FAILING, FIRST);
     machine.on_session_closed(FAILING, FIRST);
     assert!(!machine.on_poll(START + MIN_SESSION_MS, FAILING, FIRST));
     machine.on_session_closed(FAILING, SECOND);

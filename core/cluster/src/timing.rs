@@ -1,6 +1,6 @@
 //! The time limits between nodes. They allow for a round trip of 300 ms and for 10 Mbit/s.
 
-use ottla_metadata::{BrokerImage, MetadataImage, MetadataLevel};
+use ottla_metadata::{BrokerImage, MetadataImage};
 use ottla_wire::base::BrokerId;
 
 /// The lowest session timeout. A node that is silent for longer counts as unresponsive, although it
@@ -31,11 +31,11 @@ pub fn session_feature(session_ms: u64) -> (String, i16, i16) {
     (format!("{SESSION_FEATURE_PREFIX}{session_ms}"), 1, 1)
 }
 
-/// Whether `node` registered as a single broker, which has no session. Releases below level 6 do
-/// not tell, and a registration without directories stands for a node that has yet to start.
+/// Whether `node` registered as a single broker, which has no session. A registration without
+/// directories stands for a node that has yet to start.
 #[must_use]
 pub fn ran_standalone(node: &BrokerImage) -> bool {
-    node.supported_level() >= MetadataLevel::ID_ROTATION
+    node.registers_session()
         && !node.log_dirs.is_empty()
         && !node.features.iter().any(|(name, ..)| name.starts_with(SESSION_FEATURE_PREFIX))
 }
@@ -79,7 +79,11 @@ mod tests {
         let image = with_session(&with_session(&three_brokers(), 1, 60_000), 2, 9_000);
         assert_eq!(lease_ms(&image, &[BrokerId(1)]), 60_000);
         assert_eq!(lease_ms(&image, &[1, 2].map(BrokerId)), 9_000);
-        assert_eq!(lease_ms(&image, &[1, 3].map(BrokerId)), MIN_SESSION_MS, "an earlier release");
+        assert_eq!(
+            lease_ms(&image, &[1, 3].map(BrokerId)),
+            MIN_SESSION_MS,
+            "it has registered none"
+        );
         assert_eq!(lease_ms(&image, &[1, 4].map(BrokerId)), MIN_SESSION_MS, "not registered");
     }
 

@@ -109,7 +109,7 @@ fn alter_one(
     };
     let named = ConfigResource { kind, name: request.name.clone() };
     check_name(context, &named)?;
-    let resource = named.respelled().unwrap_or_else(|| named.clone());
+    let resource = named.respelled().unwrap_or(named);
     let holder = resource.holder().expect("the name is valid");
     let existing = context.image.config(&resource).cloned().unwrap_or_default();
     let mut wanted = changes_of(holder, &existing, alteration)?;
@@ -148,14 +148,10 @@ fn alter_one(
             || existing.get(key) != value.as_ref()
             || key == MIN_ISR && value.is_none()
     };
-    let record = |of: &ConfigResource, name, value| {
-        let (resource_type, resource_name) = (kind.code(), of.name.clone());
+    let record = |(name, value)| {
+        let (resource_type, resource_name) = (kind.code(), resource.name.clone());
         MetadataRecord::Config(ConfigRecord { resource_type, resource_name, name, value })
     };
-    // Earlier releases stored the settings of broker `01` under that name, where nothing read them.
-    let misnamed = context.image.config(&named).filter(|_| named != resource);
-    let stale = wanted.iter().filter(|(key, _)| misnamed.is_some_and(|it| it.contains_key(key)));
-    let mut records: Vec<_> = stale.map(|(key, _)| record(&named, key.clone(), None)).collect();
     // A tool that replaces all settings repeats the minimum that it has read, and does not set it.
     let sets_min_isr = |(key, value): &mut (String, Option<String>)| {
         holder == Holder::Cluster
@@ -163,8 +159,9 @@ fn alter_one(
             && (is_incremental || existing.get(key) != value.as_ref())
     };
     let minimum = wanted.extract_if(.., sets_min_isr);
-    records.extend(minimum.flat_map(|(_, value)| context.image.request_min_isr(value)));
-    records.extend(wanted.into_iter().filter(changed).map(|(key, it)| record(&resource, key, it)));
+    let mut records: Vec<_> =
+        minimum.flat_map(|(_, value)| context.image.request_min_isr(value)).collect();
+    records.extend(wanted.into_iter().filter(changed).map(record));
     Ok(records)
 }
 

@@ -327,7 +327,7 @@ impl MetadataImage {
         let was_merging = self.is_merging(r.topic_id, r.partition_id);
         let elected = r.leader.filter(|id| id.0 >= 0 && !was_merging);
         let before = self.partition_ref(r.topic_id, r.partition_id).zip(elected);
-        let records_losses = self.compares_logs();
+        let records_losses = self.records_losses();
         let merge_state = before.and_then(|(it, leader)| it.recovery_after_election(leader));
         let topic = self.topic_mut(r.topic_id)?;
         let name = topic.name.clone();

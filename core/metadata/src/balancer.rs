@@ -10,7 +10,6 @@ use serde::{Deserialize, Serialize};
 use super::codec::{CodecError, Reader, Writer};
 use super::decision::Draft;
 use super::image::{MetadataImage, PartitionKey, ResourceType};
-use super::level::MetadataLevel;
 use super::reassignment::{reassign, start_reassignment};
 use super::record::{ConfigRecord, MetadataRecord};
 
@@ -152,10 +151,8 @@ pub fn apply_balancer_changes(
     changes: &[BalancerChange],
 ) -> Vec<MetadataRecord> {
     let mut draft = Draft::new(image);
-    if image.metadata_level() >= MetadataLevel::BALANCER {
-        for change in changes {
-            records_of(&draft.image, change).into_iter().flatten().for_each(|it| draft.push(it));
-        }
+    for change in changes {
+        records_of(&draft.image, change).into_iter().flatten().for_each(|it| draft.push(it));
     }
     draft.records
 }

@@ -10,6 +10,7 @@ use super::decision::Decision;
 use super::elr::MIN_ISR;
 use super::image::{MetadataImage, ResourceType};
 use super::leaders::remove_from_isr;
+use super::level::begin_forming;
 use super::names::is_internal_topic;
 use super::reassignment::completing_reassignments;
 use super::record::{
@@ -19,7 +20,7 @@ use super::record::{
 /// The `metadata.version` level whose record formats are written: 4.3-IV0.
 const METADATA_VERSION: i16 = 30;
 
-/// Returns the records that register a broker, preceded on a new cluster by the metadata version.
+/// Returns the records that register a broker, preceded on a new cluster by its first levels.
 ///
 /// After an unclean shutdown, the partitions that the broker led may have lost their log tail, so
 /// their leader epoch is bumped. The new epoch lets clients detect log truncation (KIP-320).
@@ -42,6 +43,7 @@ pub fn register_broker(
             name: "metadata.version".to_owned(),
             level: METADATA_VERSION,
         });
+        records.extend(begin_forming());
         // Kafka 4 sets a cluster-wide `min.insync.replicas` when the cluster is formatted
         // (KIP-966).
         records.push(MetadataRecord::Config(ConfigRecord {

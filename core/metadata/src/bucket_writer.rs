@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
 use super::codec::{CodecError, Reader, Writer};
-use super::{MetadataImage, MetadataLevel, MetadataRecord, Timeline};
+use super::{MetadataImage, MetadataRecord, Timeline};
 
 /// How many chains are remembered, so that the cluster can return to an earlier URL.
 const MAX_ANNOUNCEMENTS: usize = 8;
@@ -237,7 +237,7 @@ impl WriterChange {
     #[must_use]
     pub fn records(self, image: &MetadataImage, timeline: Uuid) -> Vec<MetadataRecord> {
         let mut records = Vec::new();
-        if !image.tracks_bucket_owner() || image.timeline().id != timeline {
+        if image.timeline().id != timeline {
             return records;
         }
         let mut writer = image.bucket_writer().clone();
@@ -262,12 +262,6 @@ impl MetadataImage {
     #[must_use]
     pub fn bucket_writer(&self) -> &BucketWriter {
         &self.bucket_writer
-    }
-
-    /// Whether every node can read the [`BucketWriter`].
-    #[must_use]
-    pub fn tracks_bucket_owner(&self) -> bool {
-        self.metadata_level() >= MetadataLevel::BUCKET_OWNER
     }
 
     /// The timeline with the origin that it has in the bucket. A takeover leaves the origin in

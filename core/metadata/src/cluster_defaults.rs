@@ -8,7 +8,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use ottla_wire::base::BrokerId;
 
 use super::image::{ConfigResource, MetadataImage, ResourceType};
-use super::level::MetadataLevel;
 use super::record::{ConfigRecord, MetadataRecord, RegisterBrokerRecord};
 
 /// The feature of a node that declares its defaults, and the prefix of each `key=value`.
@@ -85,7 +84,8 @@ impl MetadataImage {
     #[must_use]
     pub fn can_agree_on_defaults(&self) -> bool {
         let mut brokers = self.brokers().filter(|node| node.has_broker_role());
-        self.metadata_level() >= MetadataLevel::CLUSTER_DEFAULTS
+        self.stores_agreed_defaults()
+            && !self.is_forming()
             && brokers.all(|node| declared_in(&node.features).is_some() || self.is_retired(node.id))
     }
 

@@ -8,7 +8,6 @@ use uuid::Uuid;
 
 use super::decision::Draft;
 use super::image::{BrokerImage, MetadataImage};
-use super::level::MetadataLevel;
 use super::record::{MetadataRecord, RegisterBrokerRecord};
 use super::successor::raise_leader_epoch;
 
@@ -51,9 +50,6 @@ pub fn skip_leader_epochs(
     broker: Option<BrokerId>,
     wall_ms: i64,
 ) -> Vec<MetadataRecord> {
-    if image.metadata_level() < MetadataLevel::MIRRORS {
-        return records;
-    }
     let mut draft = Draft::new(image);
     for record in records {
         draft.push(record);
@@ -94,7 +90,6 @@ mod tests {
     fn each_start_from_a_copy_writes_in_other_epochs() {
         let topic_id = Uuid::from_u128(5);
         let records = [
-            MetadataLevel::MIRRORS.record(),
             MetadataRecord::Topic(TopicRecord { name: "t".into(), topic_id }),
             MetadataRecord::Partition(placed(topic_id, 0, &[1])),
             MetadataRecord::Partition(placed(topic_id, 1, &[2])),

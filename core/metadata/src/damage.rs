@@ -10,7 +10,6 @@ use serde::{Deserialize, Serialize};
 
 use super::decision::Draft;
 use super::image::{MetadataImage, PartitionKey};
-use super::level::MetadataLevel;
 use super::partition_ref::PartitionRef;
 use super::reassignment::maybe_complete_reassignment;
 use super::record::MetadataRecord;
@@ -32,9 +31,6 @@ pub fn mark_damaged_replicas(
     broker: BrokerId,
     marks: &[DamageMark],
 ) -> Vec<MetadataRecord> {
-    if image.metadata_level() < MetadataLevel::DAMAGE_MARKS {
-        return Vec::new();
-    }
     let mut draft = Draft::new(image);
     for mark in marks {
         let Some(topic_id) = image.topic(&mark.partition.topic).map(|it| it.id) else { continue };

@@ -4,7 +4,6 @@
 use ottla_wire::base::{BrokerId, Bug, TopicId};
 
 use super::image::{ConfigResource, MetadataImage, PartitionKey};
-use super::level::MetadataLevel;
 use super::partition_ref::PartitionRef;
 use super::record::{IsrExit, MetadataRecord, PartitionChangeRecord, Suspect};
 
@@ -17,9 +16,7 @@ pub(super) fn follow_min_isr(before: &MetadataImage, after: &MetadataImage) -> V
         return Vec::new();
     }
     let mut records = clear_outdated_elrs(before, after);
-    if after.metadata_level() >= MetadataLevel::LOG_MERGE {
-        records.extend(suspect_incomplete_replicas(before, after));
-    }
+    records.extend(suspect_incomplete_replicas(before, after));
     records
 }
 

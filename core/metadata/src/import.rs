@@ -9,7 +9,6 @@ use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
 use super::image::{MetadataImage, ResourceType, TopicImage};
-use super::level::MetadataLevel;
 use super::loss::LossReport;
 use super::placement::RandomSource;
 use super::record::{ConfigRecord, MetadataRecord, PartitionRecord, TopicRecord};
@@ -132,11 +131,6 @@ pub fn import_metadata(
 ) -> Vec<MetadataRecord> {
     let is_lost = !imported.has_survived_in(image);
     let mut records = if is_lost { imported.others.clone() } else { Vec::new() };
-    // Dropping the ACLs could open resources to everybody, so they raise a level that is held back.
-    let has_acls = records.iter().any(|record| matches!(record, MetadataRecord::Acl { .. }));
-    if has_acls && image.metadata_level() < MetadataLevel::SECURITY {
-        records.insert(0, MetadataLevel::SECURITY.record());
-    }
     records.extend(
         imported
             .scram_users

@@ -5,7 +5,6 @@ use serde::{Deserialize, Serialize};
 
 use super::decision::Draft;
 use super::image::MetadataImage;
-use super::level::MetadataLevel;
 use super::loss::resign_leader;
 use super::partition_ref::PartitionRef;
 use super::reassignment::{
@@ -44,8 +43,7 @@ pub fn fence_brokers(image: &MetadataImage, gone: &[BrokerId]) -> Vec<MetadataRe
 pub fn controlled_shutdown(image: &MetadataImage, broker: BrokerId) -> Vec<MetadataRecord> {
     let mut records = fence_brokers(image, &[broker]);
     if let Some(MetadataRecord::BrokerRegistrationChange(change)) = records.first_mut() {
-        // Nodes of the initial level would never place a replica on a broker with this flag.
-        change.in_controlled_shutdown = image.metadata_level() > MetadataLevel::INITIAL;
+        change.in_controlled_shutdown = true;
     }
     records
 }

@@ -2,15 +2,15 @@
 //!
 //! Each node registers the highest level that its build reads. The cluster's level is finalized in
 //! the metadata log, rises only to a level that every node has registered, and never falls.
+//! The one exception is the rise to [`MetadataLevel::FLOOR`] (see `migration.rs`).
 
 use std::collections::BTreeSet;
 use std::fmt;
 
-use kafka_protocol::error::ResponseError;
 use ottla_wire::base::BrokerId;
 
-use super::ApiError;
 use super::image::{BrokerImage, MetadataImage};
+use super::migration::finalize;
 use super::record::{MetadataRecord, RegisterBrokerRecord};
 
 /// The name of the feature that holds the level, in the image and in registrations.
@@ -20,48 +20,20 @@ pub const METADATA_LEVEL_FEATURE: &str = "ottla.metadata.level";
 /// field would be dropped from the snapshots of nodes that do not know it; a feature is kept.
 const SOFTWARE_VERSION_PREFIX: &str = "ottla.version=";
 
+/// The feature of a new cluster, until all of its voters have registered.
+const FORMING: &str = "ottla.forming";
+
 /// A set of metadata record formats. Each level includes those below it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct MetadataLevel(pub i16);
 
 impl MetadataLevel {
-    /// The formats of the first release with clusters, whose nodes register no level.
+    /// The level of an image or a registration that names none.
     pub const INITIAL: Self = Self(1);
-    /// Adds the partition state for electing a leader by comparing the replicas' logs.
-    pub const REPLICA_RECOVERY: Self = Self(2);
-    /// Adds transactions and log compaction. They need no new metadata record, but every replica
-    /// must understand transaction markers and compacted logs.
-    pub const TRANSACTIONS: Self = Self(3);
-    /// Adds the records for ACLs, SCRAM credentials and client quotas.
-    pub const SECURITY: Self = Self(4);
-    /// Adds the topic settings of schema validation, which an older leader would ignore.
-    pub const SCHEMAS: Self = Self(5);
-    /// Adds consumer, share and streams groups, whose records an older coordinator would skip.
-    pub const GROUP_PROTOCOLS: Self = Self(5);
-    /// Adds the merge of logs after a power loss, which an older leader would skip.
-    pub const LOG_MERGE: Self = Self(5);
-    /// Adds the bounds of fenced replicas' logs, which an older active controller would drop.
-    pub const LOG_BOUNDS: Self = Self(6);
-    /// Adds the rotation of producer ids, for which an older coordinator fsyncs too little.
-    pub const ID_ROTATION: Self = Self(6);
-    /// Adds the records for mirrors, and the ids of deleted topics.
-    pub const MIRRORS: Self = Self(7);
-    /// Adds backups and tiering to a bucket, in which every broker must take part.
-    pub const BUCKET: Self = Self(7);
-    /// Adds the agreed topic defaults, which an older node would not keep up to date.
-    pub const CLUSTER_DEFAULTS: Self = Self(8);
-    /// Adds the record of who writes to the bucket, and the recovery of topics from it.
-    pub const BUCKET_OWNER: Self = Self(8);
-    /// Adds the record of the replicas that await a repair.
-    pub const DAMAGE_MARKS: Self = Self(8);
-    /// Adds the balancer, its marks on reassignments, and the rate for adding replicas.
-    pub const BALANCER: Self = Self(8);
-    /// Adds topics that are left out of the backup, which an older coordinator would wait for.
-    pub const BACKUP_EXCLUSION: Self = Self(8);
-    /// Adds the forwarding of commands to the active controller, and their receipts.
-    pub const FORWARDING: Self = Self(9);
-    /// The highest level that this build reads and writes.
-    pub const LATEST: Self = Self::FORWARDING;
+    /// The lowest level at which this build decides anything or serves clients: that of 0.4.0.
+    pub const FLOOR: Self = Self(9);
+    /// The highest level that this build reads and writes. It migrates the stored settings.
+    pub const LATEST: Self = Self(10);
 
     /// The record that finalizes this level.
     pub(super) fn record(self) -> MetadataRecord {
@@ -83,45 +55,10 @@ impl MetadataImage {
         level.map_or(MetadataLevel::INITIAL, |level| MetadataLevel(*level))
     }
 
-    /// Whether replicas report their logs, and the metadata records which may be incomplete.
+    /// Whether the cluster is new, and some of its voters have yet to register.
     #[must_use]
-    pub fn compares_logs(&self) -> bool {
-        self.metadata_level() >= MetadataLevel::REPLICA_RECOVERY
-    }
-
-    /// Whether transactions and log compaction are enabled.
-    #[must_use]
-    pub fn supports_transactions(&self) -> bool {
-        self.metadata_level() >= MetadataLevel::TRANSACTIONS
-    }
-
-    /// Whether consumer (KIP-848), share and streams groups are enabled.
-    #[must_use]
-    pub fn supports_group_protocols(&self) -> bool {
-        self.metadata_level() >= MetadataLevel::GROUP_PROTOCOLS
-    }
-
-    /// Fails unless every node can serve consumer, share and streams groups.
-    pub fn require_group_protocols(&self) -> Result<(), ApiError> {
-        self.require_level(MetadataLevel::GROUP_PROTOCOLS, "consumer, share and streams groups")
-    }
-
-    /// Fails unless every node reads and enforces `what`, which level 4 has added.
-    pub(super) fn require_security_level(&self, what: &str) -> Result<(), ApiError> {
-        self.require_level(MetadataLevel::SECURITY, what)
-    }
-
-    /// Fails unless every node reads and enforces `what`, which the level `needed` has added.
-    pub fn require_level(&self, needed: MetadataLevel, what: &str) -> Result<(), ApiError> {
-        let level = self.metadata_level();
-        if level >= needed {
-            return Ok(());
-        }
-        let text = format!(
-            "{what} need metadata level {needed}, but the cluster is at {level}: upgrade all \
-             nodes, then run `ottla features upgrade --feature {METADATA_LEVEL_FEATURE}={needed}`"
-        );
-        Err(ApiError::new(ResponseError::UnsupportedVersion, text))
+    pub fn is_forming(&self) -> bool {
+        self.features.contains_key(FORMING)
     }
 
     /// The nodes that may be unable to read `level`. A fenced node counts, because it may return,
@@ -139,12 +76,16 @@ impl MetadataImage {
     }
 }
 
+fn highest_level(features: &[(String, i16, i16)]) -> MetadataLevel {
+    let range = features.iter().find(|(name, ..)| name == METADATA_LEVEL_FEATURE);
+    range.map_or(MetadataLevel::INITIAL, |(.., max)| MetadataLevel(*max))
+}
+
 impl BrokerImage {
     /// The highest level that the node can read.
     #[must_use]
     pub fn supported_level(&self) -> MetadataLevel {
-        let range = self.features.iter().find(|(name, ..)| name == METADATA_LEVEL_FEATURE);
-        range.map_or(MetadataLevel::INITIAL, |(.., max)| MetadataLevel(*max))
+        highest_level(&self.features)
     }
 
     /// The node's software version; `None` for the first release, which registers none.
@@ -155,25 +96,60 @@ impl BrokerImage {
 }
 
 impl RegisterBrokerRecord {
+    /// The highest level that the node can read.
+    #[must_use]
+    pub fn supported_level(&self) -> MetadataLevel {
+        highest_level(&self.features)
+    }
+
     /// The features that a node of this build registers: its levels and its software version.
     #[must_use]
     pub fn features_of_this_build() -> Vec<(String, i16, i16)> {
         vec![
-            (METADATA_LEVEL_FEATURE.to_owned(), MetadataLevel::INITIAL.0, MetadataLevel::LATEST.0),
+            (METADATA_LEVEL_FEATURE.to_owned(), MetadataLevel::FLOOR.0, MetadataLevel::LATEST.0),
             (format!("{SOFTWARE_VERSION_PREFIX}{}", env!("CARGO_PKG_VERSION")), 1, 1),
         ]
     }
 }
 
-/// Returns the record that raises the level to the highest one that this build, every registered
-/// node and all `voters` support, if that is above the finalized level.
+/// Returns the records that raise the cluster to the highest level, up to `limit`, that every
+/// registered node and all `voters` support, if that is above the finalized level.
 #[must_use]
-pub fn upgrade_level(image: &MetadataImage, voters: &[BrokerId]) -> Option<MetadataRecord> {
+pub fn upgrade_level(
+    image: &MetadataImage,
+    voters: &[BrokerId],
+    limit: MetadataLevel,
+) -> Vec<MetadataRecord> {
     // The first registration initializes the cluster, and recognizes it by its lack of features.
-    image.brokers().next()?;
-    let mut levels = (MetadataLevel::INITIAL.0..=MetadataLevel::LATEST.0).rev().map(MetadataLevel);
-    let supported = levels.find(|level| image.nodes_below(*level, voters).is_empty())?;
-    (supported > image.metadata_level()).then(|| supported.record())
+    if image.brokers().next().is_none() {
+        return Vec::new();
+    }
+    let mut higher = (image.metadata_level().0 + 1..=limit.0).rev().map(MetadataLevel);
+    let supported = higher.find(|level| image.nodes_below(*level, voters).is_empty());
+    supported.map_or_else(Vec::new, |level| finalize(image, level))
+}
+
+/// The records that begin a new cluster. A voter that has not registered yet may run the previous
+/// release, so the level is the floor until [`finish_forming`].
+pub(super) fn begin_forming() -> [MetadataRecord; 2] {
+    [MetadataLevel::FLOOR.record(), forming(true)]
+}
+
+/// Returns the records that give a new cluster its level, once all `voters` have registered.
+#[must_use]
+pub fn finish_forming(
+    image: &MetadataImage,
+    voters: &[BrokerId],
+    limit: MetadataLevel,
+) -> Vec<MetadataRecord> {
+    if voters.iter().any(|id| image.broker(*id).is_none()) {
+        return Vec::new();
+    }
+    [upgrade_level(image, voters, limit), vec![forming(false)]].concat()
+}
+
+fn forming(is_forming: bool) -> MetadataRecord {
+    MetadataRecord::FeatureLevel { name: FORMING.to_owned(), level: is_forming.into() }
 }
 
 #[cfg(test)]

@@ -6,7 +6,7 @@ use super::*;
 use crate::testing::{broker, ids};
 use crate::{
     CodecError, FeatureUpdate, FeatureUpdates, UpgradeType, decode_records, encode_records,
-    update_features,
+    register_broker, update_features,
 };
 
 fn upgraded(id: i32) -> RegisterBrokerRecord {
@@ -17,9 +17,16 @@ fn upgraded(id: i32) -> RegisterBrokerRecord {
     }
 }
 
-/// An image with the upgraded nodes 1 and 2, followed by `records`.
+/// A node of the previous release.
+fn previous(id: i32) -> RegisterBrokerRecord {
+    let features = vec![(METADATA_LEVEL_FEATURE.to_owned(), 1, MetadataLevel::FLOOR.0)];
+    RegisterBrokerRecord { features, ..upgraded(id) }
+}
+
+/// An image at the floor with the upgraded nodes 1 and 2, followed by `records`.
 fn image_with(records: &[MetadataRecord]) -> MetadataImage {
-    let first = [1, 2].map(|id| MetadataRecord::RegisterBroker(upgraded(id)));
+    let nodes = [1, 2].map(|id| MetadataRecord::RegisterBroker(upgraded(id)));
+    let first = [&nodes[..], &[MetadataLevel::FLOOR.record()]].concat();
     MetadataImage::default().apply(first.iter().chain(records)).unwrap().0
 }
 
@@ -30,33 +37,35 @@ fn request(name: &str, level: i16, upgrade_type: UpgradeType) -> FeatureUpdates 
 
 #[test]
 fn the_level_rises_when_every_node_and_voter_supports_it() {
-    let latest = Some(MetadataLevel::LATEST.record());
-    assert_eq!(upgrade_level(&MetadataImage::default(), &[]), None);
-    assert_eq!(upgrade_level(&image_with(&[]), &ids(&[1, 2])), latest);
-    assert_eq!(upgrade_level(&image_with(&[]), &ids(&[1, 2, 3])), None, "3 is not registered");
-    assert_eq!(upgrade_level(&image_with(&[MetadataLevel::LATEST.record()]), &[]), None);
+    let upgrade = |image: &MetadataImage, voters: &[i32]| {
+        upgrade_level(image, &ids(voters), MetadataLevel::LATEST)
+    };
+    let latest = [MetadataLevel::LATEST.record()];
+    assert_eq!(upgrade(&MetadataImage::default(), &[]), []);
+    assert_eq!(upgrade(&image_with(&[]), &[1, 2]), latest);
+    assert_eq!(upgrade(&image_with(&[]), &[1, 2, 3]), [], "3 is not registered");
+    assert_eq!(upgrade(&image_with(&latest), &[]), []);
 
-    let old = RegisterBrokerRecord { features: Vec::new(), ..upgraded(3) };
-    let fenced = RegisterBrokerRecord { fenced: true, ..old.clone() };
-    for node in [old.clone(), fenced, old.controller_only()] {
-        let node = MetadataRecord::RegisterBroker(node);
-        let mixed = image_with(&[node]);
-        assert_eq!(upgrade_level(&mixed, &ids(&[1])), None);
+    let fenced = RegisterBrokerRecord { fenced: true, ..previous(3) };
+    for node in [previous(3), fenced, previous(3).controller_only()] {
+        let mixed = image_with(&[MetadataRecord::RegisterBroker(node)]);
+        assert_eq!(upgrade(&mixed, &[1]), []);
         let removal = MetadataRecord::UnregisterBroker { broker_id: BrokerId(3), broker_epoch: 0 };
-        assert_eq!(upgrade_level(&mixed.apply([&removal]).unwrap().0, &ids(&[1])), latest);
+        assert_eq!(upgrade(&mixed.apply([&removal]).unwrap().0, &[1]), latest);
     }
 }
 
 #[test]
-fn transactions_start_when_the_last_node_supports_them() {
-    let version = |image: &MetadataImage| image.versioned_features().map(|it| it.finalized)[7];
-    let features = vec![(METADATA_LEVEL_FEATURE.to_owned(), 1, 2)];
-    let behind = MetadataRecord::RegisterBroker(RegisterBrokerRecord { features, ..upgraded(3) });
-    for (records, expected) in [(vec![behind], 0), (Vec::new(), 2)] {
-        let image = image_with(&records);
-        let image = image.apply([&upgrade_level(&image, &[]).unwrap()]).unwrap().0;
-        assert_eq!((version(&image), image.supports_transactions()), (expected, expected == 2));
-    }
+fn a_new_cluster_gets_the_highest_level_that_all_of_its_voters_read() {
+    let start = |image: &MetadataImage, node| {
+        let image = image.apply(&register_broker(image, node, false, 1)).unwrap().0;
+        image.apply(&finish_forming(&image, &ids(&[1, 2]), MetadataLevel::LATEST)).unwrap().0
+    };
+    let state = |image: &MetadataImage| (image.metadata_level(), image.is_forming());
+    let first = start(&MetadataImage::default(), upgraded(1));
+    assert_eq!(state(&first), (MetadataLevel::FLOOR, true));
+    assert_eq!(state(&start(&first, upgraded(2))), (MetadataLevel::LATEST, false));
+    assert_eq!(state(&start(&first, previous(2))), (MetadataLevel::FLOOR, false));
 }
 
 #[test]
@@ -68,10 +77,10 @@ fn a_registration_tells_the_software_version() {
 
 #[test]
 fn a_requested_upgrade_is_written_unless_it_is_only_validated() {
-    let mut upgrade = request(METADATA_LEVEL_FEATURE, 2, UpgradeType::Upgrade);
+    let mut upgrade = request(METADATA_LEVEL_FEATURE, 10, UpgradeType::Upgrade);
     let decision = update_features(&image_with(&[]), &[], &upgrade);
-    assert_eq!((decision.records, decision.response), (vec![MetadataLevel(2).record()], Ok(())));
-    let repeated = update_features(&image_with(&[MetadataLevel(2).record()]), &[], &upgrade);
+    assert_eq!((decision.records, decision.response), (vec![MetadataLevel(10).record()], Ok(())));
+    let repeated = update_features(&image_with(&[MetadataLevel(10).record()]), &[], &upgrade);
     assert_eq!((repeated.records, repeated.response), (Vec::new(), Ok(())));
     upgrade.validate_only = true;
     let validated = update_features(&image_with(&[]), &[], &upgrade);
@@ -81,23 +90,24 @@ fn a_requested_upgrade_is_written_unless_it_is_only_validated() {
 #[test]
 fn unsafe_updates_are_rejected_with_the_reason() {
     use UpgradeType::{Downgrade, Unknown, Upgrade};
-    let (mixed, raised) =
-        (image_with(&[broker(3, None)]), image_with(&[MetadataLevel(2).record()]));
+    let (mixed, raised) = (
+        image_with(&[MetadataRecord::RegisterBroker(previous(3))]),
+        image_with(&[MetadataLevel(10).record()]),
+    );
     let level = |level, upgrade_type| request(METADATA_LEVEL_FEATURE, level, upgrade_type);
-    let mut partly_valid = level(2, Upgrade);
+    let mut partly_valid = level(10, Upgrade);
     partly_valid.updates.extend(request("nope", 1, Upgrade).updates);
     for (image, request, reason) in [
-        (&mixed, level(2, Upgrade), "not supported by node 3;"),
-        (&mixed, level(2, Downgrade), "not a downgrade"),
-        (&raised, level(1, Downgrade), "restore a backup"),
-        (&raised, level(1, Upgrade), "restore a backup"),
+        (&mixed, level(10, Upgrade), "not supported by node 3;"),
+        (&mixed, level(10, Downgrade), "not a downgrade"),
+        (&raised, level(9, Downgrade), "restore a backup"),
+        (&raised, level(9, Upgrade), "restore a backup"),
         (&raised, level(0, Downgrade), "cannot be disabled"),
         (&raised, level(-1, Downgrade), "supports levels"),
         (&raised, level(i16::MAX, Upgrade), "supports levels"),
-        (&raised, level(2, Unknown), "unknown upgrade type"),
-        (&raised, request("metadata.version", 29, Downgrade), "supports levels 30 to 30"),
-        (&raised, request("transaction.version", 2, Upgrade), "is at least 3"),
-        (&raised, request("share.version", 1, Upgrade), "is at least 5"),
+        (&raised, level(10, Unknown), "unknown upgrade type"),
+        (&raised, request("metadata.version", 29, Downgrade), "is always 33"),
+        (&raised, request("transaction.version", 1, Downgrade), "is always 2"),
         (&image_with(&[]), partly_valid, "the known features are"),
     ] {
         let decision = update_features(image, &[], &request);

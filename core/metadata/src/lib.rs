@@ -38,6 +38,7 @@ mod log_extent;
 mod loss;
 mod loss_rules;
 mod merge;
+mod migration;
 mod min_isr;
 pub mod mirror;
 mod names;
@@ -110,19 +111,20 @@ pub use leaders::{
     Handover, IsrChange, alter_isr, controlled_shutdown, elect_preferred_leaders, fence_brokers,
     hand_over,
 };
-pub use level::{METADATA_LEVEL_FEATURE, MetadataLevel, upgrade_level};
+pub use level::{METADATA_LEVEL_FEATURE, MetadataLevel, finish_forming, upgrade_level};
 pub use lineage::Lineage;
 pub use log_bound::{BoundReport, BoundRequest, LogBound, record_log_bounds};
 pub use log_extent::{EpochRange, EpochStart, LogExtent};
 pub use loss::{KnownPartitions, LogCondition, LossReport, register_with_losses};
 pub use merge::{PendingMerge, end_merges};
+pub use migration::raise_to_floor;
 pub use min_isr::{DEFAULT_MIN_ISR, SAFE_REPLICAS, update_min_isr};
 pub use names::{
     CLUSTER_METADATA, CONNECT_CONFIGS, CONSUMER_OFFSETS, INTERNAL_TOPICS, InternalTopic,
     InvalidTopicName, SCHEMAS, SERVICE_TOPICS, SHARE_GROUP_STATE, TRANSACTION_STATE,
     is_internal_topic, is_own_registry, validate_topic_name,
 };
-pub use nodes::{NodeDirectory, mark_controller_only_nodes};
+pub use nodes::NodeDirectory;
 pub use pipeline::{Pipeline, PipelineOutput};
 pub use placement::RandomSource;
 pub use producer_ids::{replace_ids_after_election, skip_past_producer_ids};

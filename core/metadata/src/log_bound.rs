@@ -10,7 +10,6 @@ use ottla_wire::base::{BrokerId, Bug, LeaderEpoch, Offset, TopicId, TopicPartiti
 use serde::{Deserialize, Serialize};
 
 use super::image::{BrokerImage, MetadataImage};
-use super::level::MetadataLevel;
 use super::log_extent::LogExtent;
 use super::partition_ref::PartitionRef;
 use super::record::MetadataRecord;
@@ -97,7 +96,6 @@ impl PartitionRef<'_> {
     fn bound_requests(&self) -> Vec<BoundRequest> {
         if self.isr.len() == self.replicas.len()
             || !self.image.is_online(self.topic.id, self.index, self)
-            || self.image.metadata_level() < MetadataLevel::LOG_BOUNDS
         {
             return Vec::new();
         }

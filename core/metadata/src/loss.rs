@@ -15,13 +15,17 @@ use super::brokers::register_broker;
 use super::decision::Draft;
 use super::image::MetadataImage;
 use super::leaders::remove_from_isr;
-use super::loss_rules::{Demotion, Fallback, Peers, ProducerEvidence, Reliance};
+use super::loss_rules::{Demotion, Peers, ProducerEvidence, Reliance};
 use super::names::TRANSACTION_STATE;
 use super::partition_ref::PartitionRef;
 use super::record::{MetadataRecord, RegisterBrokerRecord, Suspect};
 
 /// The registered feature of a broker that may have lost writes under Kafka or version 0.1.0.
 const LEGACY_LOSS: &str = "ottla.legacy.loss";
+
+/// The registered feature of a broker in whose last run the transaction coordinators fsynced too
+/// little for their producers to go on after a power loss.
+pub(super) const UNSYNCED_COORDINATOR: &str = "ottla.unsynced.coordinator";
 
 impl RegisterBrokerRecord {
     /// Marks the broker as one that may have lost writes under Kafka or version 0.1.0.
@@ -215,13 +219,15 @@ pub fn register_with_losses(
     }
     let is_new_legacy_loss = names_legacy_loss(&registration.features)
         && image.broker(broker).is_none_or(|it| !names_legacy_loss(&it.features));
+    let mut previous = image.broker(broker).into_iter().flat_map(|it| &it.features);
+    let was_unsynced = previous.any(|(name, ..)| name == UNSYNCED_COORDINATOR);
     let hosted = image.replicas_on(broker);
     let evidence = hosted.map(|partition| ProducerEvidence {
         condition: losses.condition_of(partition),
         peers: peers_of(partition, broker),
         is_transaction_log: *partition.topic.name == *TRANSACTION_STATE,
         is_new_legacy_loss,
-        rotates_ids: image.rotates_producer_ids(),
+        was_unsynced,
     });
     if unclean && let Some(loss) = evidence.map(ProducerEvidence::possible_loss).max() {
         draft.records.extend(loss.replace_ids(image));
@@ -270,15 +276,12 @@ impl Loss<'_> {
     /// Removes the replica from the ISR and the ELR. Its time in the ISR says nothing about a log
     /// that may be another one, so the metadata remembers that until the replica has caught up.
     fn demote(&self, partition: PartitionRef<'_>) -> Option<MetadataRecord> {
-        let demotion =
-            Demotion::of(self.condition, self.reliance(partition), self.fallback(partition));
-        let removal = match demotion {
+        let removal = match Demotion::of(self.condition, self.reliance(partition)) {
             Demotion::Keep => None,
             Demotion::Remove => self.remove(partition),
             Demotion::Recover => Some(self.require_recovery(partition)),
-            Demotion::Replace => self.replace(partition),
         };
-        if self.condition < LogCondition::Incomplete || !partition.image.compares_logs() {
+        if self.condition < LogCondition::Incomplete {
             return removal;
         }
         let (exit, after) = (partition.isr_exit(self.broker), self.known_epoch);
@@ -292,26 +295,13 @@ impl Loss<'_> {
     }
 
     fn reliance(&self, partition: PartitionRef<'_>) -> Reliance {
-        let is_complete = partition.complete_replicas().any(|id| id == self.broker);
+        let is_last_complete = partition.complete_replicas().any(|id| id == self.broker)
+            && !partition.complete_replicas().any(|id| self.yields_to(partition, id));
         let is_recovering = partition.needs_recovery() || partition.is_merging();
-        if is_complete && !partition.complete_replicas().any(|id| self.yields_to(partition, id)) {
-            Reliance::LastComplete
-        } else if partition.isr == [self.broker] || is_recovering {
-            Reliance::Involved
+        if is_last_complete || partition.isr == [self.broker] || is_recovering {
+            Reliance::Needed
         } else {
             Reliance::Dispensable
-        }
-    }
-
-    fn fallback(&self, partition: PartitionRef<'_>) -> Fallback {
-        if partition.image.compares_logs() {
-            Fallback::Comparison
-        } else if partition.unclean_election_enabled()
-            && partition.best_live_replica(&[self.broker]).is_some()
-        {
-            Fallback::UncleanElection
-        } else {
-            Fallback::Upgrade
         }
     }
 
@@ -362,14 +352,5 @@ impl Loss<'_> {
         partition.set_isr(&mut record, &[], &[self.broker]);
         record.recovery = Some(recovery);
         MetadataRecord::PartitionChange(record)
-    }
-
-    /// Elects another replica uncleanly.
-    fn replace(&self, partition: PartitionRef<'_>) -> Option<MetadataRecord> {
-        let next = partition.best_live_replica(&[self.broker])?;
-        let mut record = partition.change();
-        record.leader = Some(next);
-        partition.set_isr(&mut record, &[next], &[self.broker]);
-        Some(MetadataRecord::PartitionChange(record))
     }
 }

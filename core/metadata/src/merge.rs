@@ -69,12 +69,6 @@ impl MetadataImage {
         partition.has_leader() && self.recovery(topic_id, index).is_none()
     }
 
-    /// Whether a running replica has all committed records, so that the partition needs no merge.
-    #[must_use]
-    pub fn has_complete_replica(&self, topic_id: TopicId, partition: i32) -> bool {
-        self.partition_ref(topic_id, partition).is_some_and(|it| it.has_complete_replica())
-    }
-
     /// Whether no other election has followed the one that began `merge`.
     #[must_use]
     pub fn is_pending(&self, merge: &PendingMerge) -> bool {

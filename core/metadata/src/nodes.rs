@@ -1,4 +1,4 @@
-//! The roles of registered nodes, and the description of the nodes for `ottla cluster status`.
+//! The description of the nodes for `ottla cluster status`.
 
 use ottla_wire::base::BrokerId;
 
@@ -6,23 +6,6 @@ use super::codec::{CodecError, Reader, Writer};
 use super::image::MetadataImage;
 use super::record::MetadataRecord;
 use super::record_codec::{decode_records, encode_records};
-
-/// Returns the records that mark the controller-only nodes which the first release registered as
-/// fenced brokers. Such a node has no listener but the one named `controller_listener`.
-#[must_use]
-pub fn mark_controller_only_nodes(
-    image: &MetadataImage,
-    controller_listener: &str,
-) -> Vec<MetadataRecord> {
-    let unmarked = image.brokers().filter(|node| {
-        node.fenced
-            && node.has_broker_role()
-            && matches!(&node.endpoints[..], [only] if only.name == controller_listener)
-    });
-    unmarked
-        .map(|node| MetadataRecord::RegisterBroker(node.registration().controller_only()))
-        .collect()
-}
 
 /// The nodes of a cluster as one broker knows them, including those that Kafka's responses omit.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -36,7 +19,7 @@ pub struct NodeDirectory {
 impl NodeDirectory {
     /// The tagged field of DescribeCluster in which a request asks for the directory and the
     /// response carries it. It is an Ottla extension: far above Kafka's tags, but below 4,096,
-    /// because our decoder, also in the first release, takes a larger tag for an excessive count.
+    /// because our decoder takes a larger tag for an excessive count.
     pub const TAG: i32 = 1_000;
 
     /// Encodes `voters` and the registrations in `image`.
@@ -64,43 +47,7 @@ impl NodeDirectory {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::assignment::validate_manual;
-    use crate::placement::Placer;
-    use crate::testing::{FixedRng, cluster, ids};
-    use crate::{BrokerEndpoint, RegisterBrokerRecord};
-
-    /// A fenced node as the first release registers it.
-    fn fenced(id: i32, listeners: &[&str]) -> MetadataRecord {
-        let endpoints = listeners.iter().map(|name| BrokerEndpoint {
-            name: (*name).to_owned(),
-            host: "host".to_owned(),
-            port: 1,
-            security_protocol: 0,
-        });
-        MetadataRecord::RegisterBroker(RegisterBrokerRecord {
-            broker_id: BrokerId(id),
-            broker_epoch: 5,
-            endpoints: endpoints.collect(),
-            fenced: true,
-            ..RegisterBrokerRecord::default()
-        })
-    }
-
-    #[test]
-    fn a_controller_of_the_first_release_gets_no_replicas_once_it_is_marked() {
-        let nodes = [fenced(2, &["CLIENT"]), fenced(3, &["CLIENT", "RAFT"]), fenced(9, &["RAFT"])];
-        let image = cluster(1).apply(&nodes).unwrap().0;
-        let image = image.apply(&mark_controller_only_nodes(&image, "RAFT")).unwrap().0;
-        assert_eq!(mark_controller_only_nodes(&image, "RAFT"), []);
-        assert_eq!(image.broker(BrokerId(9)).unwrap().epoch, 5);
-
-        assert!(validate_manual(&image, &ids(&[1, 2, 3]), None).is_ok());
-        assert!(validate_manual(&image, &ids(&[1, 9]), None).is_err());
-        let rng = &mut FixedRng::default();
-        let mut placer = Placer::new(&image, rng);
-        assert!(!placer.place(3, rng).unwrap().contains(&BrokerId(9)));
-        assert!(placer.place(4, rng).is_err());
-    }
+    use crate::testing::{cluster, ids};
 
     #[test]
     fn a_directory_is_decoded_as_it_was_encoded() {

@@ -13,7 +13,6 @@ use ottla_wire::base::{BrokerId, Bug, ProducerId};
 use super::apply::ImageDelta;
 use super::brokers::PRODUCER_ID_BLOCK;
 use super::image::MetadataImage;
-use super::level::MetadataLevel;
 use super::names::TRANSACTION_STATE;
 use super::partition_ref::PartitionRef;
 use super::record::{MetadataRecord, Suspect};
@@ -27,24 +26,15 @@ pub(super) enum PossibleLoss {
     Anything,
 }
 
-impl MetadataImage {
-    /// Whether every coordinator fsyncs what a producer needs to go on after a power loss.
-    pub(super) fn rotates_producer_ids(&self) -> bool {
-        self.metadata_level() >= MetadataLevel::ID_ROTATION
-    }
-}
-
 impl PossibleLoss {
     /// Returns the record that rotates or retires all allocated ids, unless that is done already.
     pub(super) fn replace_ids(self, image: &MetadataImage) -> Option<MetadataRecord> {
         let below = image.next_producer_id();
         match self {
-            _ if !image.supports_transactions() => None,
             Self::Nothing => None,
-            Self::Unsynced if image.rotates_producer_ids() => (below
-                > image.min_unrotated_producer_id())
-            .then_some(MetadataRecord::RotateProducerIds { below }),
-            Self::Unsynced | Self::Anything => (below > image.min_producer_id())
+            Self::Unsynced => (below > image.min_unrotated_producer_id())
+                .then_some(MetadataRecord::RotateProducerIds { below }),
+            Self::Anything => (below > image.min_producer_id())
                 .then_some(MetadataRecord::RetireProducerIds { below }),
         }
     }
@@ -154,12 +144,8 @@ mod tests {
 
     /// A cluster with one block of producer ids, and one partition of `topic` on `replicas`.
     fn image(topic: &str, replicas: &[i32]) -> MetadataImage {
-        image_at(MetadataLevel::LATEST, topic, replicas)
-    }
-
-    fn image_at(level: MetadataLevel, topic: &str, replicas: &[i32]) -> MetadataImage {
         let records = vec![
-            level.record(),
+            MetadataLevel::LATEST.record(),
             MetadataRecord::Topic(TopicRecord { name: topic.into(), topic_id: TOPIC }),
             MetadataRecord::Partition(placed(TOPIC, 0, replicas)),
             allocate_producer_ids(&cluster(3), BrokerId(1)).1,
@@ -219,18 +205,6 @@ mod tests {
             {
                 assert_eq!(assumed_loss(&other), PossibleLoss::Nothing);
             }
-        }
-    }
-
-    #[test]
-    fn a_power_loss_under_an_earlier_release_retires_the_ids_before_the_level_can_rise() {
-        for replicas in [&[1][..], &[1, 2]] {
-            let mut image = image_at(MetadataLevel::LOG_MERGE, TRANSACTION_STATE, replicas);
-            for id in replicas {
-                assert_eq!(assumed_loss(&image), PossibleLoss::Nothing);
-                image = restart(&image, *id, LogCondition::Incomplete);
-            }
-            assert_eq!(assumed_loss(&image), PossibleLoss::Anything);
         }
     }
 

@@ -5,8 +5,8 @@ use uuid::Uuid;
 
 use super::super::testing::{broker, ids, placed};
 use super::super::{
-    DamageMark, IsrChange, MetadataLevel, PartitionImage, PartitionRecord, TopicRecord, alter_isr,
-    decode_records, encode_records, fence_brokers, mark_damaged_replicas,
+    DamageMark, IsrChange, PartitionImage, PartitionRecord, TopicRecord, alter_isr, decode_records,
+    encode_records, fence_brokers, mark_damaged_replicas,
 };
 use super::*;
 
@@ -80,9 +80,8 @@ fn a_partition_moves_when_its_new_brokers_have_everything() {
 }
 
 fn with_damage(image: &MetadataImage, broker: i32, is_damaged: bool) -> MetadataImage {
-    let image = after(image, &MetadataLevel::DAMAGE_MARKS.record());
     let mark = DamageMark { partition: TopicPartition::new("t", 0), is_damaged };
-    let records = mark_damaged_replicas(&image, BrokerId(broker), &[mark]);
+    let records = mark_damaged_replicas(image, BrokerId(broker), &[mark]);
     let snapshot = encode_records(&image.apply(&records).expect("fits").0.to_records());
     MetadataImage::default().apply(&decode_records(&snapshot).expect("valid")).expect("fits").0
 }

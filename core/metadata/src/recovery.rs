@@ -12,7 +12,6 @@ use uuid::Uuid;
 
 use super::decision::Draft;
 use super::image::{MetadataImage, PartitionKey};
-use super::level::MetadataLevel;
 use super::log_extent::LogExtent;
 use super::partition_ref::PartitionRef;
 use super::reassignment::push_election;
@@ -167,13 +166,7 @@ pub fn recover_replicas(
         let Some(partition) = found.filter(|it| it.expects_report(broker)) else { continue };
         let mut recovery = partition.recovery();
         recovery.reports.retain(|report| report.replica != broker);
-        let mut log = log.clone();
-        if let Some(log) =
-            log.as_mut().filter(|_| image.metadata_level() < MetadataLevel::LOG_MERGE)
-        {
-            (log.pending, log.may_lack_aborts) = (Vec::new(), false);
-        }
-        recovery.reports.push(ReplicaReport { replica: broker, log });
+        recovery.reports.push(ReplicaReport { replica: broker, log: log.clone() });
         let mut record = partition.change();
         record.recovery = Some(recovery);
         draft.push(MetadataRecord::PartitionChange(record));
@@ -217,7 +210,6 @@ impl<'a> PartitionRef<'a> {
         !self.has_leader()
             && (self.replicas.len() > 1 || self.needs_recovery())
             && self.replicas.contains(&replica)
-            && self.image.compares_logs()
             && self.is_online(replica)
             && self.report_of(replica).is_none()
     }
@@ -320,16 +312,12 @@ impl<'a> PartitionRef<'a> {
     fn recovery_election(&self) -> Option<PartitionChangeRecord> {
         // After a crash of all brokers, this is asked of every partition after each report.
         let owes_report = |id: &BrokerId| self.report(*id).is_none() && self.is_online(*id);
-        if self.image.compares_logs() && self.replicas.iter().any(owes_report) {
+        if self.replicas.iter().any(owes_report) {
             return None;
         }
         let is_due = self.unclean_election_enabled()
             || self.needs_recovery() && self.blocking_replicas().is_empty();
         let mut isr = self.most_recent_available(&[]);
-        if !self.image.compares_logs() {
-            let next = self.best_live_replica(&[]).filter(|_| self.unclean_election_enabled());
-            isr = Vec::from_iter(next);
-        }
         if Bug::LaggardLeads.is_planted() && !isr.is_empty() {
             let has_records =
                 |id: &BrokerId| self.report_of(*id).is_some_and(|it| it.end > it.start);

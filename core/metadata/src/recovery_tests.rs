@@ -772,17 +772,11 @@ fn an_election_completes_the_reassignment_that_it_satisfies() {
     assert_eq!(cluster.0.partition("t", 0).unwrap().replicas, ids(&[1]));
 }
 
-/// A cluster at the initial level whose brokers have all started again in `condition`.
-fn restarted_at_initial_level(condition: LogCondition) -> Cluster {
-    let before = Cluster::at(MetadataLevel::INITIAL, 2);
-    let mut cluster = before.clone();
-    (1..=3).for_each(|id| cluster.restart(id, condition, &before));
-    cluster
-}
-
 #[test]
-fn after_a_power_loss_at_the_initial_level_the_logs_are_compared_once_it_rises() {
-    let live = restarted_at_initial_level(LogCondition::Incomplete);
+fn a_power_loss_that_the_initial_level_has_recorded_is_recovered_after_the_rise() {
+    let before = Cluster::at(MetadataLevel::INITIAL, 2);
+    let mut live = before.clone();
+    (1..=3).for_each(|id| live.restart(id, LogCondition::Incomplete, &before));
     let mut records = live.0.to_records();
     for record in &mut records {
         if let MetadataRecord::Partition(it) = record {
@@ -796,18 +790,14 @@ fn after_a_power_loss_at_the_initial_level_the_logs_are_compared_once_it_rises()
         let mut records = restart_with(&forwarded.0, id, LogCondition::Incomplete);
         for record in &mut records {
             if let MetadataRecord::PartitionChange(it) = record {
-                // As the active controller, it also drops this one from the entries of others.
-                it.recovery = None;
+                // As the active controller, it also drops these from the entries of others.
+                (it.recovery, it.suspect) = (None, None);
             }
         }
         forwarded.decide(records);
     }
     for mut cluster in [live, loaded, forwarded] {
-        assert!(
-            cluster.0.report_requests(BrokerId(1)).is_empty()
-                && !cluster.0.has_due_recovery(BrokerId(1))
-        );
-        cluster.decide(vec![MetadataLevel::LATEST.record()]);
+        cluster.decide(crate::raise_to_floor(&cluster.0, None));
         let (epoch, start, end) = (LeaderEpoch(0), Offset(12), Offset(20));
         let pending = vec![EpochRange { epoch, start, end }];
         cluster.report_log(3, LogExtent { pending, ..extent(0, 0, 5) });
@@ -817,14 +807,4 @@ fn after_a_power_loss_at_the_initial_level_the_logs_are_compared_once_it_rises()
         let [merge] = cluster.0.pending_merges(BrokerId(2)).try_into().unwrap();
         assert!(merge.may_lack_committed && merge.sources == ids(&[3]), "{merge:?}");
     }
-}
-
-#[test]
-fn the_initial_level_is_not_waited_for_after_a_crash_or_with_unclean_elections() {
-    let leader = |cluster: &Cluster| cluster.0.partition("t", 0).unwrap().leader.0;
-    assert_eq!(leader(&restarted_at_initial_level(LogCondition::Crashed)), 3);
-    let mut cluster = restarted_at_initial_level(LogCondition::Incomplete);
-    cluster.configure("unclean.leader.election.enable", "true");
-    cluster.elect_due();
-    assert_eq!(leader(&cluster), 3);
 }

@@ -12,7 +12,6 @@ use super::api_error::ApiError;
 use super::codec::{CodecError, Reader, Writer};
 use super::decision::Decision;
 use super::image::MetadataImage;
-use super::level::MetadataLevel;
 use super::record::MetadataRecord;
 
 /// The feature that is set with a cluster's first credential. A bootstrap file is ignored from then
@@ -137,13 +136,6 @@ pub fn alter_scram(
     changes: &[ScramChange],
 ) -> Decision<Vec<Result<(), ApiError>>> {
     let check = |change: &ScramChange| {
-        if image.metadata_level() < MetadataLevel::SECURITY {
-            let text = format!(
-                "SCRAM users need metadata level {}: upgrade all nodes, and see ottla features",
-                MetadataLevel::SECURITY
-            );
-            return Err(ApiError::new(ResponseError::UnsupportedVersion, text));
-        }
         let user = image.scram_user(&change.user);
         if change.credential.is_none() && user.is_none_or(|it| !it.contains_key(&change.mechanism))
         {
@@ -165,18 +157,16 @@ fn initialized() -> MetadataRecord {
     MetadataRecord::FeatureLevel { name: INITIALIZED_FEATURE.into(), level: 1 }
 }
 
-/// The records that make `users` the only credentials of a cluster, and raise its level if needed.
+/// The records that make `users` the only credentials of a cluster.
 /// Credentials that a bootstrap file has just created go, because they may have been deleted.
 pub(super) fn replace_scram(image: &MetadataImage, users: &[ScramChange]) -> Vec<MetadataRecord> {
-    let is_low = image.metadata_level() < MetadataLevel::SECURITY;
     let removals = image.scram_credentials().map(|it| ScramChange { credential: None, ..it });
     let changes = removals.chain(users.iter().cloned()).map(MetadataRecord::Scram);
-    let level = is_low.then(|| MetadataLevel::SECURITY.record());
-    level.into_iter().chain(changes).chain([initialized()]).collect()
+    changes.chain([initialized()]).collect()
 }
 
 /// The records that create the first users of a cluster. There are none if the cluster has had
-/// users before, or cannot store them yet.
+/// users before.
 #[must_use]
 pub fn bootstrap_scram(image: &MetadataImage, users: &[ScramChange]) -> Vec<MetadataRecord> {
     if image.has_had_scram_users() {
@@ -207,10 +197,6 @@ mod tests {
         image.apply(&decode_records(&encode_records(records)).unwrap()).unwrap().0
     }
 
-    fn upgraded() -> MetadataImage {
-        after(&MetadataImage::default(), &[MetadataLevel::SECURITY.record()])
-    }
-
     #[test]
     fn records_have_kafkas_layout() {
         let bytes = encode_records(&[set("a", 2), remove("a", 2)].map(MetadataRecord::Scram));
@@ -221,8 +207,9 @@ mod tests {
 
     #[test]
     fn a_removal_leaves_all_other_credentials_also_in_a_snapshot() {
-        let first = bootstrap_scram(&upgraded(), &[set("a", 1), set("a", 2), set("b", 1)]);
-        let image = after(&upgraded(), &first);
+        let first =
+            bootstrap_scram(&MetadataImage::default(), &[set("a", 1), set("a", 2), set("b", 1)]);
+        let image = after(&MetadataImage::default(), &first);
         let decision = alter_scram(&image, &[remove("a", 1), remove("b", 2)]);
         let codes: Vec<_> =
             decision.response.into_iter().map(|it| it.map_err(|e| e.code)).collect();
@@ -235,20 +222,24 @@ mod tests {
     }
 
     #[test]
-    fn the_bootstrap_waits_for_the_level_and_never_restores_a_deleted_user() {
+    fn the_bootstrap_never_restores_a_deleted_user() {
         let users = [set("a", 1)];
-        assert_eq!(bootstrap_scram(&MetadataImage::default(), &users), []);
-        let image = after(&upgraded(), &bootstrap_scram(&upgraded(), &users));
+        let image =
+            after(&MetadataImage::default(), &bootstrap_scram(&MetadataImage::default(), &users));
         assert!(image.scram_user("a").is_some());
         let image = after(&image, &alter_scram(&image, &[remove("a", 1)]).records);
         assert_eq!(image.scram_users().count(), 0);
-        assert_eq!(bootstrap_scram(&after(&upgraded(), &image.to_records()), &users), []);
+        assert_eq!(
+            bootstrap_scram(&after(&MetadataImage::default(), &image.to_records()), &users),
+            []
+        );
     }
 
     #[test]
     fn a_rebuild_restores_exactly_the_users_of_the_lost_log() {
         let file = [set("deleted", 1), set("kept", 1)];
-        let bootstrapped = after(&upgraded(), &bootstrap_scram(&upgraded(), &file));
+        let bootstrapped =
+            after(&MetadataImage::default(), &bootstrap_scram(&MetadataImage::default(), &file));
         let changes = [remove("deleted", 1), set("added", 2)];
         let lost = after(&bootstrapped, &alter_scram(&bootstrapped, &changes).records);
         let (broker, rng) = (1.into(), &mut FixedRng::default());
@@ -259,7 +250,6 @@ mod tests {
                 Vec::from_iter(image.scram_credentials()),
                 [set("added", 2), set("kept", 1)]
             );
-            assert_eq!(image.metadata_level(), MetadataLevel::SECURITY);
             assert_eq!(bootstrap_scram(&image, &file), []);
         }
     }
@@ -270,6 +260,5 @@ mod tests {
         let new = MetadataImage::default();
         let image = after(&new, &take_over(&new, 1.into(), &kafka, 1));
         assert_eq!(Vec::from_iter(image.scram_credentials()), kafka.scram_users);
-        assert_eq!(image.metadata_level(), MetadataLevel::SECURITY);
     }
 }

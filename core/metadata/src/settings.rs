@@ -59,13 +59,9 @@ impl MetadataImage {
             is_warning,
         };
         let mut notices = Vec::new();
-        let is_misnamed = resource.respelled().is_some();
         for (key, text) in self.config(resource).into_iter().flat_map(|it| it.iter()) {
             let set_again = "set it again, or delete it, with `ottla configs --alter`";
             notices.push(match holder.remark(key, text) {
-                _ if is_misnamed => {
-                    notice(format!("{key} is inactive: no broker has this name"), set_again, true)
-                }
                 None if self.lacks_listener(resource, key) => notice(
                     format!("{key} has no effect: there is no such listener"),
                     set_again,

@@ -14,7 +14,6 @@ use super::acl::Acl;
 use super::brokers::register_broker;
 use super::decision::Draft;
 use super::image::{BrokerImage, ConfigResource, MetadataImage, PartitionImage};
-use super::level::MetadataLevel;
 use super::log_extent::LogExtent;
 use super::partition_ref::PartitionRef;
 use super::record::{
@@ -151,9 +150,6 @@ pub fn take_over(
                 value: Some(value.clone()),
             })
         }));
-    }
-    if !kafka.acls.is_empty() || !kafka.quotas.is_empty() {
-        records.push(MetadataLevel::SECURITY.record());
     }
     let acls = kafka.acls.iter();
     records.extend(acls.map(|(id, acl)| MetadataRecord::Acl { id: *id, acl: acl.clone().into() }));

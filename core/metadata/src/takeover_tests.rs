@@ -31,7 +31,7 @@ impl Cluster {
         };
         let mut this = Self(Arc::default());
         this.decide(take_over(&this.0, BrokerId(1), &kafka, 1));
-        this.decide(upgrade_level(&this.0, &ids(&[1])).into_iter().collect());
+        this.decide(finish_forming(&this.0, &ids(&[1]), MetadataLevel::LATEST));
         assert_eq!(take_over(&this.0, BrokerId(1), &kafka, 1), []);
         this
     }
@@ -72,7 +72,7 @@ impl Cluster {
 #[test]
 fn a_partition_waits_for_the_last_member_of_kafkas_isr() {
     let mut cluster = Cluster::taken_over(&[3]);
-    assert!(cluster.0.supports_transactions());
+    assert_eq!(cluster.0.metadata_level(), MetadataLevel::LATEST);
     assert_eq!(cluster.0.next_producer_id(), ProducerId(3_000));
     for id in [1, 2] {
         cluster.start(id, LogCondition::Crashed);

@@ -8,7 +8,6 @@ use serde::{Deserialize, Serialize};
 
 use super::apply::{ApplyError, ImageDelta};
 use super::image::{ConfigResource, MetadataImage, PartitionKey, ResourceType, TopicImage};
-use super::level::MetadataLevel;
 use super::record::MetadataRecord;
 
 /// The offsets of a partition that can be read from the bucket. Both bounds only rise, unless a
@@ -72,8 +71,7 @@ pub fn change_tiered_ranges(
         let is_current = state.leader == leader
             && state.leader_epoch == change.leader_epoch
             && before.is_none() == change.is_first
-            && image.asks_for_tiering(&state.topic.name)
-            && image.metadata_level() >= MetadataLevel::BUCKET;
+            && image.asks_for_tiering(&state.topic.name);
         let floor = before.unwrap_or_default();
         let start = change.range.start.max(floor.start);
         let range = TieredRange { start, end: change.range.end.max(floor.end).max(start) };

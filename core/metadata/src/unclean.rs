@@ -7,8 +7,7 @@
 use ottla_config::UNCLEAN_ELECTION;
 use ottla_wire::base::{BrokerId, Bug};
 
-use super::image::{BrokerImage, ConfigResource, MetadataImage};
-use super::level::MetadataLevel;
+use super::image::{ConfigResource, MetadataImage};
 use super::partition_ref::PartitionRef;
 use super::record::RegisterBrokerRecord;
 
@@ -16,14 +15,12 @@ const ALLOWS: &str = "ottla.unclean.elections=true";
 const FORBIDS: &str = "ottla.unclean.elections=false";
 /// The node allows them, but already did so under a release that ignored it.
 const HELD: &str = "ottla.unclean.elections=held";
+/// The node last ran a release that did not tell its value.
+pub(super) const UNDECLARED: &str = "ottla.unclean.elections=undeclared";
 
 pub(super) fn declared_in(features: &[(String, i16, i16)]) -> Option<&str> {
     let mut names = features.iter().map(|(name, ..)| name.as_str());
-    names.find(|name| [ALLOWS, FORBIDS, HELD].contains(name))
-}
-
-fn can_declare(node: &BrokerImage) -> bool {
-    node.supported_level() >= MetadataLevel::FORWARDING
+    names.find(|name| [ALLOWS, FORBIDS, HELD, UNDECLARED].contains(name))
 }
 
 impl RegisterBrokerRecord {
@@ -34,9 +31,8 @@ impl RegisterBrokerRecord {
 
     /// Keeps an upgrade from activating a `true` that may have been ignored so far.
     pub(super) fn hold_unclean_elections(&mut self, image: &MetadataImage) {
-        let was_ignored =
-            |node: &BrokerImage| !can_declare(node) || declared_in(&node.features) == Some(HELD);
-        if image.broker(self.broker_id).is_some_and(|node| was_ignored(node))
+        let previous = image.broker(self.broker_id).and_then(|it| declared_in(&it.features));
+        if matches!(previous, Some(HELD | UNDECLARED))
             && let Some((name, ..)) = self.features.iter_mut().find(|(name, ..)| name == ALLOWS)
         {
             HELD.clone_into(name);
@@ -54,9 +50,7 @@ impl MetadataImage {
     /// Updates that verdict after a change of the registrations. Returns whether it has changed.
     pub(super) fn compare_unclean_declarations(&mut self) -> bool {
         let declared = || self.brokers().filter_map(|node| declared_in(&node.features));
-        let are_allowed = declared().next().is_some()
-            && declared().all(|it| it == ALLOWS)
-            && self.brokers().all(|node| can_declare(node));
+        let are_allowed = declared().next().is_some() && declared().all(|it| it == ALLOWS);
         std::mem::replace(&mut self.files_allow_unclean, are_allowed) != are_allowed
     }
 
@@ -86,7 +80,7 @@ impl MetadataImage {
         let reason = match (forbidding, nodes(&[HELD])) {
             (Some(nodes), _) => format!("it is false on {nodes}"),
             (None, Some(nodes)) => format!("earlier releases ignored it on {nodes}"),
-            (None, None) => "other nodes run an earlier release".to_owned(),
+            (None, None) => "other nodes have not started since the upgrade".to_owned(),
         };
         Some(format!("{UNCLEAN_ELECTION}=true on {allowing} is inactive: {reason}"))
     }
@@ -114,42 +108,22 @@ mod tests {
     use super::*;
     use crate::register_broker;
 
-    /// Registers `node` of this release, or of an earlier one if `declared` is `Err`.
-    fn start(
-        image: &MetadataImage,
-        node: i32,
-        declared: Result<Option<bool>, ()>,
-    ) -> MetadataImage {
+    fn start(image: &MetadataImage, node: i32, declared: Option<bool>) -> MetadataImage {
         let mut record = RegisterBrokerRecord { broker_id: BrokerId(node), ..Default::default() };
-        if let Ok(declared) = declared {
-            record.features = RegisterBrokerRecord::features_of_this_build();
-            declared.into_iter().for_each(|it| record.declare_unclean_elections(it));
-        }
+        declared.into_iter().for_each(|it| record.declare_unclean_elections(it));
         image.apply(&register_broker(image, record, false, 1)).unwrap().0
     }
 
     #[test]
     fn only_files_that_set_the_key_can_disagree() {
-        let image = start(&MetadataImage::default(), 1, Ok(None));
+        let image = start(&MetadataImage::default(), 1, None);
         assert!(!image.files_allow_unclean_elections());
-        let image = start(&image, 2, Ok(Some(true)));
+        let image = start(&image, 2, Some(true));
         assert!(image.files_allow_unclean_elections());
         assert_eq!(image.ignored_unclean_declarations(), None);
-        let image = start(&image, 3, Ok(Some(false)));
+        let image = start(&image, 3, Some(false));
         assert!(!image.files_allow_unclean_elections());
         let text = image.ignored_unclean_declarations().unwrap();
         assert!(text.ends_with("=true on node 2 is inactive: it is false on node 3"), "{text}");
-    }
-
-    #[test]
-    fn an_upgrade_holds_a_file_back_until_it_is_set_again() {
-        let mut image = start(&MetadataImage::default(), 1, Err(()));
-        for _ in 0..2 {
-            image = start(&image, 1, Ok(Some(true)));
-            assert!(!image.files_allow_unclean_elections());
-            assert!(image.ignored_unclean_declarations().unwrap().contains("earlier releases"));
-        }
-        let image = start(&start(&image, 1, Ok(None)), 1, Ok(Some(true)));
-        assert!(image.files_allow_unclean_elections());
     }
 }

@@ -10,11 +10,12 @@ use super::api_error::ApiError;
 use super::decision::Decision;
 use super::image::MetadataImage;
 use super::level::{METADATA_LEVEL_FEATURE, MetadataLevel};
+use super::migration::finalize;
 use super::record::MetadataRecord;
 
-/// Kafka's feature for its own record formats, and its only supported level: 4.3-IV0.
+/// Kafka's feature for its own record formats, from 4.3-IV0 to 4.4-IV2.
 const KAFKA_METADATA_VERSION: Feature =
-    Feature { name: "metadata.version", min: 30, max: 30, finalized: 30 };
+    Feature { name: "metadata.version", min: 30, max: 33, finalized: 33 };
 
 const ELR_FEATURE: &str = "eligible.leader.replicas.version";
 
@@ -22,22 +23,16 @@ const ELR_FEATURE: &str = "eligible.leader.replicas.version";
 /// succeeds and its level is described. Elections ignore it, since no record may be lost.
 const ELR_DISABLED: &str = "ottla.elr.disabled";
 
-/// A feature of Kafka that is not stored: it is 0 below the metadata level `since`, and `level`
-/// from then on. Clients of older protocols are served at that level too.
-struct Implied {
-    name: &'static str,
-    level: i16,
-    since: MetadataLevel,
-}
-
-const IMPLIED: [Implied; 6] = [
-    Implied { name: ELR_FEATURE, level: 1, since: MetadataLevel::INITIAL },
-    Implied { name: "group.version", level: 1, since: MetadataLevel::GROUP_PROTOCOLS },
+/// Kafka's features that are not stored, with their levels. Clients of older protocols are served
+/// at those levels too.
+const IMPLIED: [(&str, i16); 6] = [
+    (ELR_FEATURE, 1),
+    ("group.version", 1),
     // Voters can be added and removed (KIP-853), also where `controller.quorum.voters` lists them.
-    Implied { name: "kraft.version", level: 1, since: MetadataLevel::INITIAL },
-    Implied { name: "share.version", level: 1, since: MetadataLevel::GROUP_PROTOCOLS },
-    Implied { name: "streams.version", level: 1, since: MetadataLevel::GROUP_PROTOCOLS },
-    Implied { name: "transaction.version", level: 2, since: MetadataLevel::TRANSACTIONS },
+    ("kraft.version", 1),
+    ("share.version", 2),
+    ("streams.version", 1),
+    ("transaction.version", 2),
 ];
 
 /// A feature, with the levels that this build supports and the level in effect.
@@ -59,15 +54,12 @@ impl MetadataImage {
     pub fn versioned_features(&self) -> [Feature; 8] {
         let level = Feature {
             name: METADATA_LEVEL_FEATURE,
-            min: MetadataLevel::INITIAL.0,
+            min: MetadataLevel::FLOOR.0,
             max: MetadataLevel::LATEST.0,
             finalized: self.metadata_level().0,
         };
         let [mut elr, group, kraft, share, streams, transactions] =
-            IMPLIED.map(|Implied { name, level, since }| {
-                let finalized = if self.metadata_level() >= since { level } else { 0 };
-                Feature { name, min: 0, max: level, finalized }
-            });
+            IMPLIED.map(|(name, level)| Feature { name, min: 0, max: level, finalized: level });
         if self.features().contains_key(ELR_DISABLED) {
             elr.finalized = 0;
         }
@@ -133,12 +125,12 @@ pub fn update_features(
     }
 }
 
-/// Returns the record for `update`, none if the level is in effect, or why it is rejected.
+/// Returns the records for `update`, none if the level is in effect, or why it is rejected.
 fn check(
     image: &MetadataImage,
     voters: &[BrokerId],
     update: &FeatureUpdate,
-) -> Result<Option<MetadataRecord>, String> {
+) -> Result<Vec<MetadataRecord>, String> {
     let FeatureUpdate { ref name, level, upgrade_type } = *update;
     let features = image.versioned_features();
     if upgrade_type == UpgradeType::Unknown {
@@ -148,27 +140,27 @@ fn check(
     else {
         let known = features.map(|it| it.name).join(", ");
         // As in Kafka, an unknown feature is at level 0.
-        return if level == 0 { Ok(None) } else { Err(format!("the known features are {known}")) };
+        return if level == 0 {
+            Ok(Vec::new())
+        } else {
+            Err(format!("the known features are {known}"))
+        };
     };
     if level == finalized {
-        return Ok(None);
+        return Ok(Vec::new());
     }
     if name == ELR_FEATURE {
         let record = |level| MetadataRecord::FeatureLevel { name: ELR_DISABLED.to_owned(), level };
         return match (level, upgrade_type) {
-            (0, UpgradeType::Downgrade) => Ok(Some(record(1))),
-            (1, UpgradeType::Upgrade) => Ok(Some(record(0))),
+            (0, UpgradeType::Downgrade) => Ok(vec![record(1)]),
+            (1, UpgradeType::Upgrade) => Ok(vec![record(0)]),
             _ => Err("it can only be upgraded to 1, or downgraded to 0".to_owned()),
         };
     }
-    if let Some(Implied { since, .. }) = IMPLIED.iter().find(|it| it.name == name) {
-        if *since == MetadataLevel::INITIAL {
-            return Err(format!("it is always {max}"));
-        }
-        return Err(format!(
-            "it cannot be set, and is {max} once {METADATA_LEVEL_FEATURE} is at least {since}; \
-             all that the feature covers is then enabled"
-        ));
+    if name != METADATA_LEVEL_FEATURE {
+        // A script for an earlier release of Kafka asks for less than is in effect.
+        let is_met = upgrade_type == UpgradeType::Upgrade && (min.max(1)..max).contains(&level);
+        return if is_met { Ok(Vec::new()) } else { Err(format!("it is always {max}")) };
     }
     if level == 0 {
         return Err("this feature cannot be disabled".to_owned());
@@ -188,7 +180,7 @@ fn check(
     let level = MetadataLevel(level);
     let behind: Vec<_> = image.nodes_below(level, voters).iter().map(|id| id.to_string()).collect();
     if behind.is_empty() {
-        return Ok(Some(level.record()));
+        return Ok(finalize(image, level));
     }
     Err(format!(
         "not supported by node {}; start each of them with a newer version, or unregister those \

@@ -316,27 +316,6 @@ fn configure(broker: &OttlaProcess, setting: &str) {
 
 #[test]
 #[ignore = "gate"]
-fn compaction_waits_for_the_metadata_level() {
-    let options = quick(OttlaOptions::default()).set("ottla.metadata.level.auto.upgrade", false);
-    let broker = options.start();
-    let (bootstrap, dir) = (broker.bootstrap(), broker.data_dir().join("t-0"));
-    run(&bootstrap, &format!("topics --create --topic t {EAGER}"));
-    let mut written = 0;
-    // The first segment has been due for longer than the cleaner's backoff when the third begins.
-    wait_for("three segments", LIMIT, || {
-        produce(&bootstrap, "t", "none", &lines("a:1"));
-        written += 1;
-        (files(&dir, ".log").len() >= 3).then_some(())
-    });
-    let report = command_output("doctor", &bootstrap);
-    assert!(report.contains("paused: the cluster's metadata level is below 3"), "{report}");
-    assert_eq!(stored(&dir).len(), written);
-    run(&bootstrap, "features upgrade --feature ottla.metadata.level=3");
-    wait_for_stored(&broker.data_dir(), "t", &[format!("{} a:1", written - 1)]);
-}
-
-#[test]
-#[ignore = "gate"]
 fn a_corrupt_log_fails_alone_and_keeps_its_files() {
     let broker = quick(OttlaOptions::default()).start();
     let (bootstrap, data) = (broker.bootstrap(), broker.data_dir());

@@ -160,9 +160,8 @@ fn only_the_records_that_no_disk_has_are_lost() {
 #[test]
 #[ignore = "gate"]
 fn a_log_that_kafka_or_an_earlier_release_left_with_a_lost_page_is_merged_at_the_first_start() {
-    const AUTO_UPGRADE: &str = "ottla.metadata.level.auto.upgrade";
     for is_imported in [false, true] {
-        let mut broker = OttlaOptions::default().set(AUTO_UPGRADE, false).start();
+        let mut broker = OttlaOptions::default().start();
         let mut client = RawClient::connect(broker.port()).expect("connected");
         assert_eq!(client.create_topic(TOPIC, 1).expect("a response"), 0);
         for _ in 0..3 {
@@ -179,31 +178,9 @@ fn a_log_that_kafka_or_an_earlier_release_left_with_a_lost_page_is_merged_at_the
             std::fs::remove_dir_all(data.join("__cluster_metadata-0")).expect("removed");
             broker.set("ottla.unknown.logs", "import");
         }
-        broker.set(AUTO_UPGRADE, true);
         broker.start_again();
         assert_eq!(read_offsets(&broker.bootstrap()), [0, 2], "imported: {is_imported}");
     }
-}
-
-#[test]
-fn a_merge_waits_for_its_metadata_level() {
-    let mut broker =
-        OttlaOptions::default().set("ottla.metadata.level.auto.upgrade", false).start();
-    command_output("features upgrade --feature ottla.metadata.level=4", &broker.bootstrap());
-    let mut client = RawClient::connect(broker.port()).expect("connected");
-    assert_eq!(client.create_topic(TOPIC, 1).expect("a response"), 0);
-    for _ in 0..3 {
-        client.send_batch(TOPIC, 0, 1, raw::batch(None, &["value".into()])).expect("sent");
-        client.produced().expect("a response");
-    }
-    broker.kill();
-    lose_pages(&broker.data_dir(), TOPIC, &[1]);
-    std::fs::write(broker.data_dir().join(".boot"), "earlier").expect("written");
-    broker.set("replica.lag.time.max.ms", 1_000);
-    broker.start_again();
-    wait_for_line("ottla features upgrade --feature ottla.metadata.level=5", || broker.log());
-    command_output("features upgrade --feature ottla.metadata.level=5", &broker.bootstrap());
-    wait_for_line("restored=1 lost=1", || broker.log());
 }
 
 #[test]

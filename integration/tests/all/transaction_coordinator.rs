@@ -301,17 +301,6 @@ fn listings_are_filtered() {
 }
 
 #[test]
-fn transactions_wait_for_the_metadata_level() {
-    let broker = options().set("ottla.metadata.level.auto.upgrade", false).start();
-    let request = FindCoordinatorRequest::default().with_key(text("tx")).with_key_type(1);
-    let found = connect(broker.port()).call(3, &request).expect("a response");
-    assert_eq!(found.error_code, E::CoordinatorNotAvailable.code());
-    wait_for_line("transactions need ottla.metadata.level 3", || broker.log());
-    command_output("features upgrade --feature ottla.metadata.level=3", &broker.bootstrap());
-    assert_eq!(Producer::init(broker.port(), "tx").epoch, 0);
-}
-
-#[test]
 fn a_transaction_survives_a_crash_and_the_deletion_of_one_of_its_topics() {
     let mut broker = broker_with_topic(options());
     create_on(1, "gone", &broker.bootstrap());

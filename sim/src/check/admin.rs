@@ -54,11 +54,6 @@ mod tests {
         assert_eq!(violations(None, seed, setting), Vec::<String>::new(), "seed {seed}");
     }
 
-    #[test]
-    fn a_request_whose_proposal_gets_no_response_is_not_answered_falsely() {
-        assert_only_the_bug_answers_falsely(&[event(0, Fault::OldLevel, ALL_MACHINES)]);
-    }
-
     /// With slow disks, a node sends its commands again before its own metadata has their receipt.
     #[test]
     fn a_request_that_is_forwarded_twice_is_not_answered_falsely() {

@@ -42,6 +42,7 @@ impl MachineCopy {
             clock: env.world.clock_of(COPIES),
             network: broker::Network::Simulated(Arc::new(socket)),
             entries_per_snapshot: None,
+            first_level: None,
         };
         let started = Broker::start_with_options(self.settings, Arc::new(self.disk), options).await;
         started.map_err(|error| error.to_string())

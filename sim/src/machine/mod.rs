@@ -18,6 +18,7 @@ use ottla_broker::broker::{Broker, StartError, StartOptions};
 use ottla_config::Settings;
 use ottla_log::storage::crash::Survival;
 use ottla_log::storage::names::METADATA_LOG_DIR;
+use ottla_metadata::MetadataLevel;
 use ottla_runtime::{Clock, FatalError, random, watch};
 use tokio::time::{Instant, sleep, timeout};
 
@@ -181,6 +182,7 @@ impl Machine {
             clock: self.clock.clone(),
             network: ottla_broker::broker::Network::Simulated(Arc::new(self.net.clone())),
             entries_per_snapshot: self.env.config.variation.entries_per_snapshot,
+            first_level: self.env.topology.holds_level.then_some(MetadataLevel::FLOOR),
         };
         let broker = match Broker::start_with_options(settings, disk, options).await {
             Ok(broker) => broker,

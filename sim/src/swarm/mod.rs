@@ -133,10 +133,6 @@ fn applies(fault: Fault, options: &Options) -> bool {
         Fault::RemoveBroker if runs(Workload::Administration) => false,
         // ZooKeeper replaces these quorum settings
         Fault::ControllerOnly | Fault::BootstrapServers if options.zookeeper => false,
-        // these features are at work before the level is set
-        Fault::OldLevel if options.zookeeper || options.backup || runs(Workload::Balancer) => false,
-        // so many nodes starve when they take turns
-        Fault::OldLevel if options.machines == MAX_BROKERS => false,
         _ => match fault.scope() {
             Scope::Machine => fault.applies_to(options.machines),
             Scope::Operator => options.machines > 1 && !runs(Workload::Balancer),

@@ -33,10 +33,11 @@ pub const TOOL: Tool = Tool {
 const METADATA_VERSION: &str = "metadata.version";
 
 /// The names of the levels of `metadata.version`, from [`FIRST_NAMED_LEVEL`] on.
-const LEVEL_NAMES: [&str; 24] = [
+const LEVEL_NAMES: [&str; 27] = [
     "3.3-IV3", "3.4-IV0", "3.5-IV0", "3.5-IV1", "3.5-IV2", "3.6-IV0", "3.6-IV1", "3.6-IV2",
     "3.7-IV0", "3.7-IV1", "3.7-IV2", "3.7-IV3", "3.7-IV4", "3.8-IV0", "3.9-IV0", "4.0-IV0",
     "4.0-IV1", "4.0-IV2", "4.0-IV3", "4.1-IV0", "4.1-IV1", "4.2-IV0", "4.2-IV1", "4.3-IV0",
+    "4.4-IV0", "4.4-IV1", "4.4-IV2",
 ];
 const FIRST_NAMED_LEVEL: i16 = 7;
 
@@ -49,12 +50,12 @@ fn spec() -> Spec {
         .output();
     let levels = || {
         Spec::argparse4j()
-            .value("metadata", Kind::Text, "version", "The new metadata.version, such as 4.3-IV0.")
+            .value("metadata", Kind::Text, "version", "The new metadata.version, such as 4.4-IV2.")
             .value(
                 "release-version",
                 Kind::Text,
                 "version",
-                "A Kafka release, such as 4.3. An upgrade also raises ottla.metadata.level to the \
+                "A Kafka release, such as 4.4. An upgrade also raises ottla.metadata.level to the \
                  highest supported level.",
             )
             .value("feature", Kind::Text, "name=level", "A feature and its new level; repeatable.")
@@ -64,7 +65,7 @@ fn spec() -> Spec {
     let names = Spec::argparse4j().value("feature", Kind::Text, "name", "A feature; repeatable.");
     Spec::argparse4j()
         .example("--bootstrap-server localhost:9092 describe")
-        .examples(&["describe", "upgrade --feature ottla.metadata.level=9"])
+        .examples(&["describe", "upgrade --feature ottla.metadata.level=10"])
         .bootstrap()
         .group(1)
         .bootstrap_controller()
@@ -254,6 +255,7 @@ mod tests {
         let texts = ["4.3", "4.3.1", "4.3-IV0", "4.0", "4.0-IV1", "3.3-IV3", "4.0-IV9", "4", ""];
         let levels = [Some(30), Some(30), Some(30), Some(25), Some(23), Some(7), None, None, None];
         assert_eq!(texts.map(parse_metadata_version), levels);
+        assert_eq!(parse_metadata_version("4.4"), Some(33));
         assert_eq!(level_name(METADATA_VERSION, 30), "4.3-IV0");
         assert_eq!(level_name(METADATA_VERSION, 1), "UNKNOWN 1");
         assert_eq!(level_name(METADATA_LEVEL_FEATURE, 30), "30");

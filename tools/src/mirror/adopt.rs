@@ -35,7 +35,7 @@ impl Command<'_> {
         lines.extend((!plan.topics.is_empty()).then(|| describe_capacity(&capacity)));
         lines.extend(describe_adoption(&adoption));
         let only_here = std::mem::take(&mut adoption.only_here);
-        let mut has_failed = self.has_acl_obstacles(&plan)?
+        let mut has_failed = super::configure::has_acl_obstacles(&plan)
             || !adoption.refused.is_empty()
             || plan.skipped.iter().any(|it| it.is_error);
         let mut unfinished = Vec::new();

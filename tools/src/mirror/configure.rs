@@ -48,7 +48,7 @@ impl Command<'_> {
         };
         // Only a plan names the local topics that the source's ACLs cover.
         let mut plan = send(dry_run || options.acls).await?;
-        let is_blocked = self.has_acl_obstacles(&plan)?;
+        let is_blocked = has_acl_obstacles(&plan);
         if options.acls && !dry_run && !is_blocked {
             plan = send(false).await?;
         }
@@ -83,20 +83,6 @@ impl Command<'_> {
         }
     }
 
-    /// Whether ACLs prevent the creation. Fails if an earlier release would not narrow them.
-    pub(super) fn has_acl_obstacles(&self, plan: &MirrorPlan) -> Result<bool, Stop> {
-        match &plan.acl_obstacles {
-            None if self.given.has("narrow-acls") || self.given.has("ignore") => {
-                Err(Stop::error("upgrade the cluster to use --narrow-acls or --ignore here"))
-            }
-            None if self.given.has("acls") => {
-                eprintln!("WARN the cluster is too old to keep copied ACLs from local topics");
-                Ok(false)
-            }
-            obstacles => Ok(obstacles.as_ref().is_some_and(|it| !it.is_empty())),
-        }
-    }
-
     pub(super) async fn update(&self) -> Result<Report, Stop> {
         let Self { given, admin, name } = self;
         given.exclude("acls", &["no-acls"])?;
@@ -118,13 +104,10 @@ impl Command<'_> {
         if update == MirrorUpdate::default() {
             return Err(given.usage("say what to change, with an option of `create` or --no-acls"));
         }
-        self.require_support(&["group", "exclude-group", "acls", "no-acls", "replication-factor"])
-            .await?;
         self.apply(update, "Updated").await
     }
 
     pub(super) async fn set_paused(&self, paused: bool) -> Result<Report, Stop> {
-        self.require_support(&["topic"]).await?;
         let resumed_topics = self.patterns("topic");
         let update =
             MirrorUpdate { paused: Some(paused), resumed_topics, ..MirrorUpdate::default() };
@@ -135,15 +118,6 @@ impl Command<'_> {
             report.lines.extend(stopped.map(|it| format!("Warning: {it}; {}", it.advice)));
         }
         Ok(report)
-    }
-
-    /// Fails if one of `options` is given, which the brokers of an earlier release would ignore.
-    pub(super) async fn require_support(&self, options: &[&str]) -> Result<(), Stop> {
-        let Some(option) = options.iter().find(|it| self.given.has(it)) else { return Ok(()) };
-        match mirrors::describe(&self.admin, self.name).await.map_err(explained)?.differences {
-            Some(_) => Ok(()),
-            None => Err(Stop::error(format!("upgrade the cluster to use --{option} here"))),
-        }
     }
 
     async fn apply(&self, update: MirrorUpdate, done: &str) -> Result<Report, Stop> {
@@ -180,6 +154,11 @@ impl Command<'_> {
             .map_err(|error| Stop::error(format!("--from-config: {error}")))?;
         Ok(Some(ClientSettings(settings)))
     }
+}
+
+/// Whether ACLs prevent the creation.
+pub(super) fn has_acl_obstacles(plan: &MirrorPlan) -> bool {
+    plan.acl_obstacles.as_ref().is_some_and(|it| !it.is_empty())
 }
 
 pub(super) fn describe_plan(plan: &MirrorPlan) -> Vec<String> {

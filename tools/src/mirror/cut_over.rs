@@ -28,7 +28,6 @@ impl Command<'_> {
         let name = self.name.to_owned();
         let topics = self.patterns("topic");
         let ignore = self.ignored()?;
-        self.require_support(&["dry-run", "ignore"]).await?;
         if self.given.has("dry-run") {
             return self.dry_run(MirrorRequest::CheckPromotion { name, topics, ignore }).await;
         }

@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 use ottla_client::admin::{ConfigChange, ResourceKind};
 use ottla_client::{Admin, Route};
 use ottla_inspect::probe::{api_versions, finalized_level};
-use ottla_metadata::{COMMAND_RATE, METADATA_LEVEL_FEATURE, MetadataLevel};
+use ottla_metadata::{COMMAND_RATE, METADATA_LEVEL_FEATURE};
 
 use super::legacy_throttle::LegacyThrottle;
 use super::throttles::{Reassignment, alter};
@@ -33,7 +33,7 @@ impl<'a> CommandRate<'a> {
         out: &mut Out,
     ) -> Result<(), Stop> {
         let versions = api_versions(self.admin, Route::Any).await?;
-        if finalized_level(&versions, METADATA_LEVEL_FEATURE) < Some(MetadataLevel::BALANCER.0) {
+        if finalized_level(&versions, METADATA_LEVEL_FEATURE).is_none() {
             return self.legacy.set(reassignment, rate, out).await;
         }
         // A command from before the upgrade may have left a lower rate.

@@ -1,5 +1,5 @@
-//! The `--throttle` of a command against Kafka, or a cluster below metadata level 8. It sets
-//! Kafka's throttles, and afterwards restores the operator's own.
+//! The `--throttle` of a command against Kafka. It sets Kafka's throttles, and afterwards
+//! restores the operator's own.
 //!
 //! The replaced values are saved in a cluster-wide setting before anything changes, so that a
 //! repeated command restores them after an interrupted one.

@@ -2,7 +2,7 @@
 //!
 //! Each process draws a random token and registers its digest, for which it needs access to the
 //! controller listener. It presents the token on each connection to an inter-broker listener. The
-//! digest is the name of a feature, because earlier releases keep those in their snapshots.
+//! digest is the name of a registered feature.
 
 use bytes::Bytes;
 use ottla_metadata::{BrokerImage, MetadataImage};
@@ -53,38 +53,24 @@ fn registered_digest(node: &BrokerImage) -> Option<&String> {
     node.features.iter().map(|(name, ..)| name).find(|name| name.starts_with(FEATURE_PREFIX))
 }
 
-/// Whether a broker of a release without tokens is running.
-pub(crate) fn has_broker_without_token(image: &MetadataImage) -> bool {
-    image.brokers().any(|it| it.has_broker_role() && !it.fenced && registered_digest(it).is_none())
-}
-
 #[cfg(test)]
 mod tests {
     use ottla_metadata::{MetadataRecord, RegisterBrokerRecord};
 
     use super::*;
 
-    fn image(token: Option<&NodeToken>, fenced: bool) -> MetadataImage {
-        let features = token.iter().map(|it| it.feature()).collect();
-        let record = RegisterBrokerRecord { features, fenced, ..RegisterBrokerRecord::default() };
+    fn image(token: &NodeToken) -> MetadataImage {
+        let record = RegisterBrokerRecord { features: vec![token.feature()], ..Default::default() };
         MetadataImage::default().apply(&[MetadataRecord::RegisterBroker(record)]).unwrap().0
     }
 
     #[test]
     fn only_the_token_matches_its_registration() {
         let token = NodeToken::random();
-        let matches =
-            |bytes: &[u8]| TokenDigest::of(bytes).is_registered(&image(Some(&token), false));
+        let matches = |bytes: &[u8]| TokenDigest::of(bytes).is_registered(&image(&token));
         assert!(matches(&token.encode()));
         for other in [NodeToken::random().encode(), token.0.digest().into(), Bytes::new()] {
             assert!(!matches(&other));
         }
-    }
-
-    #[test]
-    fn a_broker_without_a_token_counts_only_while_it_is_unfenced() {
-        assert!(has_broker_without_token(&image(None, false)));
-        assert!(!has_broker_without_token(&image(None, true)));
-        assert!(!has_broker_without_token(&image(Some(&NodeToken::random()), false)));
     }
 }

@@ -8,7 +8,7 @@ use futures_util::future::{BoxFuture, join_all};
 use futures_util::{StreamExt, stream};
 use kafka_protocol::error::ResponseError;
 use ottla_metadata::reports::TakeoverReport;
-use ottla_metadata::{ApiError, BucketFence, MetadataImage, MetadataLevel, Timeline, WriterChange};
+use ottla_metadata::{ApiError, BucketFence, MetadataImage, Timeline, WriterChange};
 use ottla_remote::{BucketError, CHALLENGE_POLL, MetadataLog, TakeoverStep};
 use tokio::time::{sleep, timeout};
 
@@ -149,7 +149,7 @@ impl Shared {
     /// Saves a new coordinator the challenge, if its cluster has kept running.
     pub(super) async fn inherit_ownership(&self) {
         let host = &self.host;
-        if host.bucket.is_ownership_confirmed() || !host.image.load().tracks_bucket_owner() {
+        if host.bucket.is_ownership_confirmed() {
             return;
         }
         let ask = |broker| timeout(POLL_TIME, self.ask(broker, PeerRequest::HasOwnedBucket));
@@ -200,7 +200,6 @@ impl BackupHandle {
         let refusal = |reason: &str| ApiError::new(ResponseError::InvalidConfig, reason);
         let shared = self.0.as_ref().ok_or_else(|| refusal("ottla.remote.url is not set"))?;
         let image = shared.host.image.load_full();
-        image.require_level(MetadataLevel::BUCKET_OWNER, "takeovers of the bucket")?;
         if image.is_drill() {
             return Err(refusal("this cluster is a drill: run `ottla backup promote` first"));
         }

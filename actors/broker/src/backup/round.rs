@@ -8,8 +8,9 @@ use std::sync::Arc;
 use futures_util::future::join_all;
 use ottla_bucket::round::{Collected, Ending, Pacing};
 use ottla_bucket::{Catalog, Point, encode_metadata};
+use ottla_config::spelling::size_text;
 use ottla_config::topic_defaults;
-use ottla_metadata::{MetadataImage, MetadataLevel};
+use ottla_metadata::MetadataImage;
 use ottla_remote::NewPoint;
 use ottla_runtime::{blocking, new_id, now};
 use ottla_wire::base::{BrokerId, TopicPartition};
@@ -109,8 +110,8 @@ impl<'a> Round<'a> {
         };
         host.report_losses(&catalog, &findings.lost_packs);
         if self.has_backlog {
-            let saved = catalog.bytes() >> 20;
-            self.fail(Failure::transient(format_args!("uploading a backlog: {saved} MiB saved")));
+            let saved = size_text(catalog.bytes());
+            self.fail(Failure::transient(format_args!("uploading a backlog: {saved} saved")));
         }
         let ending = match is_complete {
             true => Ending::Complete,
@@ -129,7 +130,6 @@ impl<'a> Round<'a> {
     async fn claim(&self) -> Result<Arc<Catalog>, Failure> {
         let host = &self.shared.host;
         let image = host.image.load_full();
-        image.require_level(MetadataLevel::BUCKET, "uploads").map_err(Failure::transient)?;
         if image.timeline().id.is_nil() {
             // A node that is restored late must still find the bucket as the others did.
             let mut partitions = image.topics().flat_map(|topic| &topic.partitions);

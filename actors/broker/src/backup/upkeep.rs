@@ -9,7 +9,6 @@ use ottla_bucket::merge::MergeLimits;
 use ottla_bucket::renewal::{is_renewal_due, lost_ranges};
 use ottla_bucket::{Catalog, LogKey, PackId, tiering};
 use ottla_config::topic_config;
-use ottla_metadata::MetadataLevel;
 use ottla_remote::{BucketError, Policy};
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
@@ -123,7 +122,6 @@ impl Shared {
         host.stalls().set(BucketTask::Expiry, keeps_all.then(|| what.to_owned()));
         let policy = Policy {
             retention_ms: if keeps_all { i64::MAX } else { host.retention().duration_ms },
-            may_merge: host.image.load().metadata_level() >= MetadataLevel::BUCKET_OWNER,
             tiered_logs: &|| host.tiered_logs(),
         };
         let has_time = || {

@@ -62,7 +62,7 @@ impl BalancerHandles {
             return Err(error.to_string());
         }
         let json = response.unknown_tagged_fields.remove(&BalancerRequest::TAG);
-        let json = json.ok_or_else(|| format!("broker {broker} runs an earlier release"))?;
+        let json = json.ok_or_else(|| format!("the response of broker {broker} is empty"))?;
         let decode = move || serde_json::from_slice(&json).map_err(|error| error.to_string());
         blocking(decode).await.map_err(|error| error.to_string())??
     }

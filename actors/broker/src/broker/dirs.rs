@@ -61,6 +61,8 @@ pub(super) struct Discovered {
     pub(super) cluster: Option<FoundCluster>,
     /// The takeover that this node is part of, if its log directories are Kafka's.
     pub(super) takeover: Option<Takeover>,
+    /// The `host:port` of the controllers that ZooKeeper has named.
+    pub(super) published: Vec<String>,
 }
 
 /// Extracts the settings that the startup checks of the log directories need.
@@ -183,7 +185,7 @@ fn open_blocking(
     settings: &Settings,
     disk: &Arc<dyn Disk>,
     clock: &Clock,
-    Discovered { scan, cluster, takeover }: Discovered,
+    Discovered { scan, cluster, takeover, .. }: Discovered,
 ) -> Result<Opened, StartError> {
     let is_formed = cluster.as_ref().is_some_and(|it| it.is_formed);
     let mut asked = StartupSettings {

@@ -38,7 +38,11 @@ pub async fn dry_run(
     let settings = Arc::new(dirs::with_stored_id(&settings, &*disk).unwrap_or(settings));
     let scan = dirs::scan_in_use(&settings, &disk).await?;
     let (own, options) = (Arc::clone(&settings), StartOptions::default());
-    let mut errors = Vec::from_iter(Startup::prepare(own, Arc::clone(&disk), options).await.err());
+    let prepared = async {
+        let startup = Startup::prepare(own, Arc::clone(&disk), options).await?;
+        startup.check_peers(Some(&scan), None, &[]).await
+    };
+    let mut errors = Vec::from_iter(Box::pin(prepared).await.err());
     errors.extend(dirs::conflicts_with_metadata(&settings, &scan).map(StartError::Setting));
     errors.extend(listener_errors(&settings, &disk, &scan).await);
     errors.extend(check_writable(&scan).err().map(StartError::LogDir));

@@ -27,6 +27,8 @@ pub enum StartError {
     LogDir(StorageError),
     /// The controller did not start.
     Controller(ControllerError),
+    /// Another node runs below the lowest supported metadata level. The text has the advice.
+    OldPeer(String),
     /// A startup task ended unexpectedly.
     Interrupted,
     /// A listener's host cannot be resolved.
@@ -66,6 +68,7 @@ impl fmt::Display for StartError {
             Self::Controller(source) => {
                 write!(f, "cannot start the controller: {source}")
             }
+            Self::OldPeer(advice) => f.write_str(advice),
             Self::Interrupted => f.write_str("a startup task failed; see the log for the cause"),
             Self::UnknownHost { listener, source } => {
                 write!(f, "cannot listen on {listener}: cannot resolve its host ({source})")
@@ -90,7 +93,10 @@ impl StartError {
             Self::UnknownHost { listener, .. } | Self::Listen { listener, .. } => {
                 key_of_listener(listener)
             }
-            Self::Controller(_) | Self::Interrupted | Self::TemporaryDirectory(_) => return None,
+            Self::Controller(_)
+            | Self::OldPeer(_)
+            | Self::Interrupted
+            | Self::TemporaryDirectory(_) => return None,
         };
         let of_port = matches!(self, Self::Listen { source, .. } if is_about_port(source));
         let mut key = key.to_owned();
@@ -196,7 +202,7 @@ impl std::error::Error for StartError {
             Self::Setting(source) => Some(source),
             Self::LogDir(source) => Some(source),
             Self::Controller(source) => Some(source),
-            Self::Interrupted | Self::OneCore { .. } => None,
+            Self::Interrupted | Self::OldPeer(_) | Self::OneCore { .. } => None,
             Self::Cores(source)
             | Self::TemporaryDirectory(source)
             | Self::UnknownHost { source, .. }

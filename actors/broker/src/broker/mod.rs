@@ -388,6 +388,7 @@ fn make_node(
         recoveries: Arc::default(),
         request_time: Arc::default(),
         entries_per_snapshot: startup.options.entries_per_snapshot,
+        first_level: startup.options.first_level,
         is_rack_aware: crate::replica::is_rack_aware(&settings),
         broker_id,
         cluster_id: opened.cluster_id,

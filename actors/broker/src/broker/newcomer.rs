@@ -75,7 +75,11 @@ impl Search<'_> {
                 Ok(Start::Join { id, peers }) => {
                     self.reject_duplicate(peers.get(&BrokerId(self.node.node_id)), &id).await?;
                     if has_member(self.transport, peers.values(), &id).await {
-                        return Ok(found(FoundCluster { id, is_formed: true }, takeover));
+                        let found = found(FoundCluster { id, is_formed: true }, takeover);
+                        return Ok(Discovered {
+                            published: peers.into_values().collect(),
+                            ..found
+                        });
                     }
                     format!(
                         "waiting for a broker of the cluster {id}, which owns the znodes; if all \
@@ -228,5 +232,5 @@ fn found(cluster: FoundCluster, takeover: Option<Takeover>) -> Discovered {
         takeover.summary.iter().for_each(|line| tracing::info!("takeover: {line}"));
         takeover.warnings.iter().for_each(|line| tracing::warn!("takeover: {line}"));
     }
-    Discovered { scan: None, cluster: Some(cluster), takeover }
+    Discovered { cluster: Some(cluster), takeover, ..Discovered::default() }
 }

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use ottla_client::{Tcp, Transport};
 use ottla_config::{SettingError, Settings};
+use ottla_metadata::MetadataLevel;
 use ottla_remote::{Bucket, Store};
 use ottla_runtime::Clock;
 
@@ -26,6 +27,9 @@ pub struct StartOptions {
     /// The entries of the metadata log between two snapshots, if not the default. A simulation is
     /// too short to reach that.
     pub entries_per_snapshot: Option<u64>,
+    /// The metadata level of a new cluster, if not the latest. A simulation starts lower in order
+    /// to raise it.
+    pub first_level: Option<MetadataLevel>,
 }
 
 /// The network of a broker.

@@ -9,6 +9,7 @@ use arc_swap::ArcSwap;
 use futures_util::StreamExt;
 use ottla_bridge::Newcomer;
 use ottla_config::{SettingError, Settings, ZooKeeperSettings};
+use ottla_log::storage::start::Inventory;
 use ottla_log::storage::{Disk, StorageError, base64_uuid};
 use ottla_metadata::MetadataImage;
 use ottla_remote::Bucket;
@@ -28,7 +29,9 @@ use super::{
     takeover,
 };
 use crate::controller::ControllerError;
-use crate::controller::cluster::{Announcement, Discoverer, StartupProgress};
+use crate::controller::cluster::{
+    Announcement, Discoverer, FoundCluster, OldPeers, StartupProgress,
+};
 use crate::lifecycle::{self, ClusterAccess};
 use crate::login::Logins;
 use crate::metrics::Metrics;
@@ -145,6 +148,12 @@ impl Startup {
         };
         let start = async {
             let (found, controllers) = self.discover(&clients).await?;
+            Box::pin(self.check_peers(
+                found.scan.as_ref(),
+                found.cluster.as_ref(),
+                &found.published,
+            ))
+            .await?;
             let endpoints = Endpoints { clients: Some(clients), controllers, metrics };
             self.assemble(endpoints, found).await
         };
@@ -154,6 +163,33 @@ impl Startup {
             never = explain => match never {},
             never = watch_during_start(&self.tls) => match never {},
         }
+    }
+
+    /// Fails if a node runs below the lowest metadata level, in the cluster that this one `joins`
+    /// or that its log directories name. It changes nothing.
+    pub(super) async fn check_peers(
+        &self,
+        scan: Option<&Inventory>,
+        joins: Option<&FoundCluster>,
+        published: &[String],
+    ) -> Result<(), StartError> {
+        let empty = MetadataImage::default();
+        let peers = match (joins, scan.and_then(|it| it.metadata.as_ref().map(|own| (it, own)))) {
+            (Some(cluster), _) if cluster.is_formed => self.old_peers(&empty, &cluster.id),
+            (_, Some((scan, metadata))) => {
+                let meta = scan.dirs.iter().find_map(|dir| dir.meta.as_ref());
+                meta.and_then(|meta| self.old_peers(&metadata.image, &meta.cluster_id))
+            }
+            _ => None,
+        };
+        let Some(mut peers) = peers else { return Ok(()) };
+        peers.add(published, &self.transports.controllers);
+        peers.check().await.map_err(StartError::OldPeer)
+    }
+
+    fn old_peers(&self, image: &MetadataImage, cluster_id: &str) -> Option<OldPeers> {
+        let Transports { controllers, brokers } = &self.transports;
+        OldPeers::new(&self.settings, image, cluster_id, controllers, brokers)
     }
 
     /// Reads the node's cluster from its log directories or, if they name none or their metadata is
@@ -173,7 +209,7 @@ impl Startup {
                 None => None,
             };
             return Ok((
-                Discovered { scan: Some(scan), cluster, takeover: None },
+                Discovered { scan: Some(scan), cluster, ..Discovered::default() },
                 self.bind_controllers().await?,
             ));
         }
@@ -297,6 +333,7 @@ impl Startup {
         let remembered = (!joins).then(|| Arc::clone(&opened.last_image));
         let (imported, is_provisional) = (opened.imported.take(), opened.is_provisional);
         let old_metadata = opened.pending.take();
+        let old_peers = self.old_peers(&opened.last_image, &opened.cluster_id);
         let node = make_node(self, opened, files, placement.start(clock, &settings)?);
         self.logins.start_key_refresh(&node.supervisor);
         node.mirror_fetchers.set_transport(self.options.network.transport());
@@ -324,14 +361,18 @@ impl Startup {
         let (server, watchdog, ready_after, has_ended) = Default::default();
         let mut broker =
             Broker { node, server, controllers, metrics, watchdog, bridge, ready_after, has_ended };
+        let explain = |error| start_error(&broker.node, error);
         let started = tokio::select! {
             biased;
-            started = lifecycle::start(&broker.node, imported) => Some(started),
-            interrupted = interruption(&broker.node, is_provisional) => interrupted.map(Err),
+            started = lifecycle::start(&broker.node, imported) => Some(started.map_err(explain)),
+            interrupted = interruption(&broker.node, is_provisional) => {
+                interrupted.map(|error| Err(explain(error)))
+            }
+            error = Box::pin(late_old_peer(&broker.node, old_peers)) => Some(Err(error)),
         };
         let started = match started {
             Some(Ok(())) => Some(dirs::finish_import(old_metadata, &self.disk).await),
-            Some(Err(error)) => Some(Err(start_error(&broker.node, error))),
+            Some(Err(error)) => Some(Err(error)),
             None => None,
         };
         match started {
@@ -429,6 +470,15 @@ async fn interruption(node: &Node, is_provisional: bool) -> Option<ControllerErr
         () = cluster.status.duplicate_found() => Some(ControllerError::Unavailable),
         () = cluster.bootstrap.superseded(), if is_provisional => None,
     }
+}
+
+/// Resolves if a node below the lowest metadata level appears while this one is starting.
+async fn late_old_peer(node: &Node, peers: Option<OldPeers>) -> StartError {
+    let Some(peers) = peers.filter(|_| node.controller.cluster().is_some()) else {
+        return pending().await;
+    };
+    let Err(advice) = peers.watch(|| node.image.load().metadata_level()).await;
+    StartError::OldPeer(advice)
 }
 
 /// Explains a failed registration by its root cause, if that is known.

@@ -22,8 +22,6 @@ impl CleanerHandles {
             Some("log.cleaner.enable is false")
         } else if settings.log_cleaner_threads <= 0 {
             Some("log.cleaner.threads is 0")
-        } else if !self.image.load().supports_transactions() {
-            Some("the cluster's metadata level is below 3, so a node may not read compacted logs")
         } else {
             None
         }

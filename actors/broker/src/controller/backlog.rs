@@ -58,8 +58,7 @@ impl ControllerActor {
     /// Adds the oldest commands of the backlog to the next entry, and proposes that. If any are
     /// left, a proposal is in flight, and its outcome leads here again.
     pub(super) fn decide_backlog(&mut self, ctx: &mut Context<Self>) {
-        // Where nodes take turns, even a single command may take longer than a turn.
-        self.deciding_ms = if self.stale_proposals > 1 { DECISION_BUDGET_MS } else { 0 };
+        self.deciding_ms = 0;
         self.pipeline.pause();
         while self.pipeline.is_idle() || self.has_room_in_entry() {
             match self.backlog.pop_front() {
@@ -78,7 +77,7 @@ impl ControllerActor {
     }
 
     fn decide_own(&mut self, submission: Submission, ctx: &mut Context<Self>) {
-        self.correct_registrations(ctx);
+        self.raise_level_to_floor(ctx);
         let started_ms = monotonic_ms();
         let Decision { records, response } = self.decide(&submission.command, &self.context.origin);
         self.submit(records, Waiter::Own(submission, response), ctx);

@@ -22,7 +22,7 @@ pub(crate) fn imposed_defaults(
     let mut defaults = defaults_in(image);
     defaults.register(node.0, !settings.listeners.is_empty(), &declared);
     if !image.can_agree_on_defaults() {
-        // The brokers that happened to be upgraded first have not agreed on behalf of this one.
+        // The brokers that happened to start first have not agreed on behalf of this one.
         let stored = image.agreed_defaults();
         defaults = ClusterDefaults::new(defaults.brokers, defaults.controllers, stored);
     }

@@ -171,7 +171,7 @@ impl Command {
             Self::CreateAcls(acls) => respond(create_acls(image, acls, context.rng)),
             Self::DeleteAcls(filters) => respond(delete_acls(image, filters)),
             Self::AlterQuotas { changes, validate_only } => {
-                respond(alter_quotas(image, changes, *validate_only))
+                respond(alter_quotas(changes, *validate_only))
             }
             Self::UnregisterBroker(broker) => respond(unregister_broker(image, *broker)),
             Self::Mirror(change) => respond(change_mirror(context, change, now().wall_ms)),
@@ -182,6 +182,19 @@ impl Command {
             Self::AllocateProducerIds => {
                 let (first, record) = allocate_producer_ids(image, broker);
                 respond(Decision { records: vec![record], response: first })
+            }
+            // That node stops when it comes to the record of the level.
+            Self::RegisterBroker { record, .. }
+                if record.supported_level() < image.metadata_level() =>
+            {
+                tracing::warn!(
+                    node = record.broker_id.0,
+                    supported_level = record.supported_level().0,
+                    cluster_level = image.metadata_level().0,
+                    "rejected the registration of a node that cannot read the cluster's metadata \
+                     level: upgrade that node"
+                );
+                Decision { records: Vec::new(), response: Encoded::default() }
             }
             Self::RegisterBroker { record, losses } => {
                 let (min_isr, registration) =

@@ -59,6 +59,7 @@ pub(super) fn context(
             entries_per_snapshot,
             lock: LogLock::default(),
         },
+        first_level: ottla_metadata::MetadataLevel::LATEST,
         publish: Arc::new(move |image| published.store(image)),
         replicas: {
             let nobody = Nobody.start();
@@ -94,6 +95,7 @@ impl Handler<PanicNow> for ControllerActor {
 impl Started {
     pub(super) async fn register(&self) {
         let record = RegisterBrokerRecord {
+            features: RegisterBrokerRecord::features_of_this_build(),
             broker_id: BrokerId(1),
             endpoints: vec![BrokerEndpoint {
                 name: "PLAINTEXT".to_owned(),
@@ -161,8 +163,13 @@ async fn only_a_new_process_brings_back_a_failed_log_directory() {
     let (broker_id, dirs) = (BrokerId(1), [1, 2].map(Uuid::from_u128));
     let register = async |process| {
         let (incarnation_id, log_dirs) = (Uuid::from_u128(process), dirs.to_vec());
-        let record =
-            RegisterBrokerRecord { broker_id, incarnation_id, log_dirs, ..Default::default() };
+        let record = RegisterBrokerRecord {
+            features: RegisterBrokerRecord::features_of_this_build(),
+            broker_id,
+            incarnation_id,
+            log_dirs,
+            ..Default::default()
+        };
         started.handle.register_broker(record, Default::default()).await.unwrap();
         started.image.load().broker(broker_id).unwrap().log_dirs.clone()
     };
@@ -261,6 +268,7 @@ async fn answered_changes_survive_a_loss_of_power_at_any_call() {
                 .with_replication_factor(1);
             if n == 0 {
                 let record = RegisterBrokerRecord {
+                    features: RegisterBrokerRecord::features_of_this_build(),
                     broker_id: BrokerId(1),
                     ..RegisterBrokerRecord::default()
                 };

@@ -211,6 +211,17 @@ impl Change<'_> {
     }
 }
 
+/// Logs the settings that a rise of the metadata level has removed.
+pub(super) fn log_removed_settings(before: &MetadataImage, after: &MetadataImage) {
+    for (resource, key) in before.settings_removed_at(after.metadata_level()) {
+        tracing::warn!(
+            "{key} of {} is removed, because it has never had an effect in the form in which it \
+             was stored: set it again if you want it",
+            resource.label()
+        );
+    }
+}
+
 /// Whether a replica was known to have all committed records.
 fn was_complete(replica: BrokerId, old: &PartitionImage, before: Before<'_>) -> bool {
     old.isr.contains(&replica) || before.elr.contains(&replica)

@@ -3,7 +3,7 @@
 use actix::prelude::*;
 
 use super::ControllerActor;
-use super::events::Change;
+use super::events::{Change, log_removed_settings};
 use super::messages::{ControllerRequest, Next};
 use super::submission::Submission;
 
@@ -31,6 +31,7 @@ impl StreamHandler<Next> for ControllerActor {
                 .contacts
                 .update(|it, now_ms| it.on_image(now_ms, &self.images.latest, &committed.image));
         }
+        log_removed_settings(&self.images.latest, &committed.image);
         if let Some(delta) = committed.delta.as_ref().filter(|_| self.cluster.is_some()) {
             let leads = self.quorum_leader() == Some(self.context.origin.broker);
             let change = Change { before: &self.images.latest, after: &committed.image, delta };

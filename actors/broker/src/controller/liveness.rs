@@ -28,6 +28,9 @@ impl ControllerActor {
     pub(super) fn check_liveness(&mut self, ctx: &mut Context<Self>) {
         // The image that fenced this broker may have arrived while it was still starting.
         self.register_if_fenced(&Arc::clone(&self.images.latest), ctx);
+        if self.quorum_leader() == Some(self.context.origin.broker) {
+            self.raise_level_to_floor(ctx);
+        }
         let Some(cluster) = &self.cluster else { return };
         let Some(voter) = cluster.voter.load_full() else { return };
         let led =

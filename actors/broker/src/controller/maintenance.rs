@@ -1,14 +1,13 @@
 //! Metadata changes that the controller makes without a request: it raises the metadata level,
-//! adds replicas to the internal topics, creates the first SCRAM users, and corrects registrations
-//! of the first release.
+//! adds replicas to the internal topics, and creates the first SCRAM users.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use actix::Context;
 use ottla_metadata::{
-    INTERNAL_TOPICS, MetadataImage, MetadataRecord, SAFE_REPLICAS, SERVICE_TOPICS, bootstrap_scram,
-    grow_internal_topic, mark_controller_only_nodes, upgrade_level,
+    INTERNAL_TOPICS, MetadataImage, MetadataLevel, MetadataRecord, SAFE_REPLICAS, SERVICE_TOPICS,
+    bootstrap_scram, finish_forming, grow_internal_topic, raise_to_floor, upgrade_level,
 };
 use ottla_runtime::{monotonic_ms, run_interval};
 use ottla_wire::base::BrokerId;
@@ -69,9 +68,9 @@ impl ControllerActor {
     pub(super) fn submit_due_changes(&mut self, ctx: &mut Context<Self>) {
         let Some(leader) = self.quorum_leader() else { return };
         if leader == self.context.origin.broker {
-            self.correct_registrations(ctx);
+            self.raise_level_to_floor(ctx);
             let upgrade = self.level_upgrade(self.pipeline.tip(), &self.context.origin);
-            self.submit_change(upgrade.into_iter().collect(), ctx);
+            self.submit_change(upgrade, ctx);
         }
         // Any node may be the only one that was given the users.
         let users = &self.context.origin.bootstrap_users;
@@ -81,12 +80,27 @@ impl ControllerActor {
         }
     }
 
-    /// Marks the controller-only nodes of the first release, so that the decisions that follow do
-    /// not take them for brokers.
-    pub(super) fn correct_registrations(&mut self, ctx: &mut Context<Self>) {
-        if let Some(listener) = self.context.origin.rules.controller_listener() {
-            self.submit_change(mark_controller_only_nodes(self.pipeline.tip(), listener), ctx);
+    /// Raises the level of an older cluster to the floor. This precedes every decision, whatever
+    /// `ottla.metadata.level.auto.upgrade` says.
+    pub(super) fn raise_level_to_floor(&mut self, ctx: &mut Context<Self>) {
+        let before = self.pipeline.tip();
+        let mut records = raise_to_floor(before, self.context.origin.rules.controller_listener());
+        if records.is_empty() {
+            return;
         }
+        let (from, to) = (before.metadata_level().0, MetadataLevel::FLOOR.0);
+        tracing::info!(
+            from,
+            to,
+            "raising the metadata level to the lowest one that this version runs at"
+        );
+        if !before.can_agree_on_defaults()
+            && before.brokers().count() > 1
+            && let Ok((after, _)) = before.apply(&records)
+        {
+            records.extend(update_agreement(before, &after, None));
+        }
+        self.submit_change(records, ctx);
     }
 
     /// Appends the changes that become due through `records`, if they add or remove a node.
@@ -121,10 +135,17 @@ impl ControllerActor {
         self.cluster.as_ref().map_or_else(|| vec![self.context.origin.broker], |it| it.voters())
     }
 
-    fn level_upgrade(&self, image: &MetadataImage, origin: &Origin) -> Option<MetadataRecord> {
+    fn level_upgrade(&self, image: &MetadataImage, origin: &Origin) -> Vec<MetadataRecord> {
         let voters = self.quorum_voters();
-        upgrade_level(image, &voters)
-            .filter(|_| origin.rules.auto_upgrades_level() && !voters.is_empty())
+        if voters.is_empty() {
+            Vec::new()
+        } else if image.is_forming() {
+            finish_forming(image, &voters, self.context.first_level)
+        } else if origin.rules.auto_upgrades_level() {
+            upgrade_level(image, &voters, MetadataLevel::LATEST)
+        } else {
+            Vec::new()
+        }
     }
 
     /// Submits `records`, if there are any. If another entry wins the race, the check is repeated.

@@ -52,7 +52,7 @@ pub use messages::AutoCreated;
 #[cfg(test)]
 pub(crate) use messages::ControllerRequest;
 pub(crate) use messages::{ApplyImage, ImageApplied};
-use ottla_metadata::{MetadataImage, Pipeline, RandomSource};
+use ottla_metadata::{MetadataImage, MetadataLevel, Pipeline, RandomSource};
 use ottla_quorum::{Consensus, ConsensusError, RaftConsensus, RaftSettings};
 use ottla_runtime::{ExitNotice, ExitReason, new_id, now, random};
 pub use producer_ids::ProducerIds;
@@ -88,6 +88,8 @@ pub(crate) struct ControllerContext {
     pub origin: Origin,
     /// The settings of this node's member of the metadata quorum.
     pub raft: RaftSettings,
+    /// The highest metadata level at which a new cluster starts.
+    pub first_level: MetadataLevel,
     /// Publishes the newest image.
     pub publish: Arc<dyn Fn(Arc<MetadataImage>) + Send + Sync>,
     /// Sends an image to the current replica manager.
@@ -110,8 +112,6 @@ pub(crate) struct ControllerActor {
     senders: forwarding::Senders,
     /// `None` on a standalone node.
     cluster: Option<Arc<Cluster>>,
-    /// The number of stale proposals in a row.
-    stale_proposals: u64,
     /// The time that the decisions for the next entry have taken.
     deciding_ms: u64,
     /// The commands of clients that are not decided yet, the oldest first.
@@ -139,7 +139,6 @@ impl ControllerActor {
             lanes: forwarding::Lanes::default(),
             senders: forwarding::Senders::default(),
             cluster: None,
-            stale_proposals: 0,
             deciding_ms: 0,
             backlog: VecDeque::new(),
             brokers_due_ms: 0,

@@ -107,14 +107,8 @@ impl ControllerActor {
     fn on_proposed(&mut self, outcome: Result<Proposed, ProposeError>, ctx: &mut Context<Self>) {
         let mut out = Vec::new();
         match outcome {
-            Ok(proposed) => {
-                self.stale_proposals = 0;
-                self.pipeline.committed(proposed.offset, &mut out);
-            }
-            Err(ProposeError::Stale) => {
-                self.stale_proposals += 1;
-                self.decide_again(false, ctx);
-            }
+            Ok(proposed) => self.pipeline.committed(proposed.offset, &mut out),
+            Err(ProposeError::Stale) => self.decide_again(false, ctx),
             Err(ProposeError::OutcomeUnknown) => self.decide_again(true, ctx),
             Err(ProposeError::Failed(ConsensusError::Stopped)) => {
                 return self.on_quorum_stopped(ctx);
@@ -130,9 +124,6 @@ impl ControllerActor {
 
     /// Repeats the uncommitted decisions on the latest image, for the next entry. If they
     /// `may_have_effect`, the commands of clients fail instead.
-    ///
-    /// Where nodes take turns, the quorum leader reserves one entry for this node. Every later
-    /// proposal is stale again, so a decision that waited for its next check would starve.
     fn decide_again(&mut self, may_have_effect: bool, ctx: &mut Context<Self>) {
         let mut failed = Vec::new();
         self.pipeline.failed(self.newest(), &mut failed);

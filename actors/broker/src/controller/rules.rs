@@ -10,9 +10,8 @@ use ottla_config::{
     lookup,
 };
 use ottla_metadata::{
-    ApiError, BACKUP_EXCLUDE, ConfigResource, ConfigRules, InternalTopic, MetadataImage,
-    MetadataLevel, MetadataRecord, ResourceType, SAFE_REPLICAS, SERVICE_TOPICS, TopicDefaults,
-    excludes_from_backup,
+    ApiError, ConfigResource, ConfigRules, InternalTopic, MetadataImage, MetadataRecord,
+    ResourceType, SAFE_REPLICAS, SERVICE_TOPICS, TopicDefaults, excludes_from_backup,
 };
 use ottla_wire::base::{BrokerId, TopicName};
 
@@ -154,15 +153,9 @@ impl ConfigRules for SettingsRules {
         resource: &ConfigResource,
         settings: &BTreeMap<String, String>,
     ) -> Result<(), ApiError> {
-        if settings.keys().any(|key| ottla_config::is_queue_extension(key)) {
-            image.require_group_protocols()?;
-        }
-        if settings.keys().any(|key| SchemaRules::has_key(key)) {
-            image.require_level(MetadataLevel::SCHEMAS, "the settings of schema validation")?;
-        }
         if resource.kind == ResourceType::Topic {
             check_tiering(&self.settings, image, &resource.name, settings)?;
-            check_exclusion(image, &resource.name, settings)?;
+            check_exclusion(&resource.name, settings)?;
         }
         let reason = match SchemaRules::of(settings) {
             Some(_) if self.lacks_schema_validation() => UNSUPPORTED,
@@ -189,25 +182,17 @@ fn check_tiering(
             let checked = ottla_config::validate_tiered_topic(settings, wanted);
             checked.map_err(|error| invalid_config(&error))?;
         }
-    } else if ottla_config::TieringConfig::of(settings, wanted).copies {
-        image.require_level(MetadataLevel::BUCKET, "tiered topics")?;
-        if InternalTopic::find(topic).is_some() {
-            let reason = "an internal topic cannot be tiered";
-            return Err(ApiError::new(ResponseError::InvalidConfig, reason));
-        }
+    } else if ottla_config::TieringConfig::of(settings, wanted).copies
+        && InternalTopic::find(topic).is_some()
+    {
+        let reason = "an internal topic cannot be tiered";
+        return Err(ApiError::new(ResponseError::InvalidConfig, reason));
     }
     Ok(())
 }
 
 /// The rules for leaving a topic out of the backup.
-fn check_exclusion(
-    image: &MetadataImage,
-    topic: &str,
-    wanted: &BTreeMap<String, String>,
-) -> Result<(), ApiError> {
-    if wanted.contains_key(BACKUP_EXCLUDE) {
-        image.require_level(MetadataLevel::BACKUP_EXCLUSION, "topics without a backup")?;
-    }
+fn check_exclusion(topic: &str, wanted: &BTreeMap<String, String>) -> Result<(), ApiError> {
     if !excludes_from_backup(wanted) {
         return Ok(());
     }

@@ -10,7 +10,7 @@ use super::messages::Reply;
 const CLIENT_TIMEOUT_MS: u64 = 15_000;
 
 /// The attempts after which a request of the broker fails, so that periodic ones do not block their
-/// senders without a quorum. A turn at the quorum leader allows as many.
+/// senders without a quorum.
 const BROKER_ATTEMPTS: u32 = 3;
 
 /// A command of this node that has no outcome yet.

@@ -79,7 +79,7 @@ impl LifecycleActor {
             return;
         }
         // The first ACL is refused while this node runs, but not by a broker that has yet to learn
-        // of it, or runs an earlier release.
+        // of it.
         if let Some(error) = missing_authorizer(settings, &image.load()) {
             fatal_error.report(&error.to_string());
         }

@@ -1,6 +1,6 @@
 //! Ends the doubt about transactions that follows an unclean stop of Kafka or version 0.1.0.
 //!
-//! Once all brokers are upgraded and all replicas are in sync, every inherited record lies below
+//! Once all brokers have started and all replicas are in sync, every inherited record lies below
 //! its partition's high watermark. When the last stable offsets have reached those, no inherited
 //! transaction is open, so no marker can end the wrong one.
 
@@ -93,7 +93,7 @@ struct Handles {
 /// Whether no broker can still write or bring back records of Kafka or version 0.1.0.
 fn is_settled(image: &MetadataImage) -> bool {
     let mut partitions = image.topics().flat_map(|topic| topic.partitions.iter());
-    image.brokers().all(|it| it.supported_level() >= MetadataLevel::LOG_MERGE)
+    image.brokers().all(|it| it.supported_level() >= MetadataLevel::FLOOR)
         && image.recovering_partitions().next().is_none()
         && partitions.all(|it| it.has_leader() && it.isr.len() == it.replicas.len())
 }

@@ -9,8 +9,7 @@ use futures_util::future::join_all;
 use ottla_cluster::timing::ran_standalone;
 use ottla_log::storage::{Incarnation, LogDir, ReplicaEvidence, ReplicaHistory, RunState};
 use ottla_metadata::{
-    BrokerImage, KnownPartitions, LogCondition, LossReport, MetadataImage, MetadataLevel,
-    PartitionImage,
+    BrokerImage, KnownPartitions, LogCondition, LossReport, MetadataImage, PartitionImage,
 };
 use ottla_runtime::blocking;
 use ottla_wire::base::{BrokerId, Bug, LeaderEpoch, TopicPartition};
@@ -39,8 +38,8 @@ impl DirEvidence {
     /// Whether the directory missed the end of the run that the cluster knows as `registered`.
     /// `remembered` is the broker's registration in its own copy of the metadata.
     fn is_outdated(self, registered: &BrokerImage, remembered: Option<&BrokerImage>) -> bool {
-        if registered.supported_level() == MetadataLevel::INITIAL {
-            // That release records no incarnation, so only the local metadata dates the directory.
+        if !registered.records_incarnation() {
+            // Then only the local metadata dates the directory.
             return has_registered_since(registered, remembered);
         }
         if ran_standalone(registered) {
@@ -237,7 +236,9 @@ fn log_sole_replicas_lost(mut lost: Vec<TopicPartition>) {
 
 #[cfg(test)]
 mod tests {
-    use ottla_metadata::{METADATA_LEVEL_FEATURE, MetadataRecord, RegisterBrokerRecord};
+    use ottla_metadata::{
+        METADATA_LEVEL_FEATURE, MetadataLevel, MetadataRecord, RegisterBrokerRecord,
+    };
 
     use super::*;
 
@@ -277,7 +278,7 @@ mod tests {
 
     #[test]
     fn the_directory_of_a_single_broker_is_current_when_it_joins_a_cluster() {
-        let [first, mut second] = [1, 2].map(|run| registration(run, MetadataLevel::BUCKET, false));
+        let [first, mut second] = [1, 2].map(|run| registration(run, MetadataLevel::FLOOR, false));
         second.log_dirs.push(Uuid::from_u128(9));
         let dir = DirEvidence { incarnation: None, was_clean: true };
         assert!(!dir.is_outdated(&second, Some(&second)));

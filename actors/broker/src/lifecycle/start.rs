@@ -7,7 +7,9 @@ use actix::Addr;
 use arc_swap::ArcSwapOption;
 use ottla_client::Transport;
 use ottla_log::storage::{DirHealth, LogEnv};
-use ottla_metadata::{CLUSTER_METADATA, KafkaCluster, MetadataImage, MetadataImport};
+use ottla_metadata::{
+    CLUSTER_METADATA, KafkaCluster, MetadataImage, MetadataImport, MetadataLevel,
+};
 use ottla_quorum::{LogLock, RaftSettings};
 use ottla_runtime::{Child, LastResort, Route, Supervisor, sleep, tell};
 
@@ -80,6 +82,7 @@ pub(crate) async fn start(node: &Arc<Node>, found: Option<Import>) -> Result<(),
             bootstrap_users: node.logins.bootstrap_users(),
         },
         raft,
+        first_level: node.first_level.unwrap_or(MetadataLevel::LATEST),
         publish: {
             let (current, changes) = (Arc::clone(&node.image), node.image_changes.clone());
             Arc::new(move |image| {
@@ -104,7 +107,9 @@ pub(crate) async fn start(node: &Arc<Node>, found: Option<Import>) -> Result<(),
     supervisor.start(child.publish(publish));
     if let Some(cluster) = node.controller.cluster() {
         // A second process must not report its empty disks as the losses of the running broker.
-        await_metadata(node, cluster).await?;
+        let is_confirmed =
+            || cluster.voter.load().as_ref().is_some_and(|it| it.lease_renewed_ms() > 0);
+        await_metadata(node, is_confirmed).await?;
         reject_duplicate(cluster).await?;
     }
     let found = match found {
@@ -120,6 +125,8 @@ pub(crate) async fn start(node: &Arc<Node>, found: Option<Import>) -> Result<(),
         None => None,
     };
     registration::register(node).await?;
+    // An active controller of 0.4.0 raises a new cluster only when all voters have registered.
+    await_metadata(node, || node.image.load().metadata_level() >= MetadataLevel::FLOOR).await?;
     if let Some(cluster) = node.controller.cluster() {
         activate(node, cluster)?;
     }
@@ -146,9 +153,9 @@ async fn reject_duplicate(cluster: &Cluster) -> Result<(), ControllerError> {
     cluster.status.duplicate().map_or(Ok(()), |_| Err(ControllerError::Unavailable))
 }
 
-/// Waits until the quorum has confirmed this node's metadata once.
-async fn await_metadata(node: &Node, cluster: &Cluster) -> Result<(), ControllerError> {
-    while cluster.voter.load().as_ref().is_none_or(|voter| voter.lease_renewed_ms() == 0) {
+/// Waits until this node's metadata `is_ready`.
+async fn await_metadata(node: &Node, is_ready: impl Fn() -> bool) -> Result<(), ControllerError> {
+    while !is_ready() {
         if node.supervisor.fatal_error().reason().is_some() {
             return Err(ControllerError::StorageFailed);
         }

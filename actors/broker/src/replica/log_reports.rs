@@ -12,11 +12,10 @@ use arc_swap::ArcSwap;
 use futures_util::future::join_all;
 use ottla_log::partition::PartitionError;
 use ottla_metadata::{
-    AbsentReplica, BoundReport, BoundRequest, LogReport, METADATA_LEVEL_FEATURE, MetadataImage,
-    MetadataLevel, ReportRequest,
+    AbsentReplica, BoundReport, BoundRequest, LogReport, MetadataImage, ReportRequest,
 };
 use ottla_runtime::{monotonic_ms, sleep};
-use ottla_wire::base::{BrokerId, TopicPartition};
+use ottla_wire::base::BrokerId;
 use uuid::Uuid;
 
 use crate::controller::{BrokerRequest, ControllerHandle};
@@ -42,7 +41,6 @@ pub(super) struct LogReporter {
     /// When this process saw its own registration.
     registered_ms: Option<u64>,
     is_running: Rc<Cell<bool>>,
-    has_logged_level: Rc<Cell<bool>>,
 }
 
 /// What an image needs from one broker.
@@ -79,7 +77,6 @@ impl LogReporter {
             max_lag_ms: handles.settings.replica_lag_time_max_ms.unsigned_abs(),
             registered_ms: None,
             is_running: Rc::default(),
-            has_logged_level: Rc::default(),
         }
     }
 
@@ -99,11 +96,7 @@ impl LogReporter {
             return None;
         }
         self.registered_ms.get_or_insert_with(monotonic_ms);
-        let is_due = image.has_due_recovery(self.broker);
-        if !image.compares_logs() && !is_due {
-            image.recovering_partitions().take(1).for_each(|it| self.log_level_wait(&it));
-        }
-        let has_work = may_owe_reports || is_due;
+        let has_work = may_owe_reports || image.has_due_recovery(self.broker);
         (has_work && !self.is_running.replace(true)).then(|| self.clone().run())
     }
 
@@ -123,11 +116,7 @@ impl LogReporter {
             }
             let ready = requests.iter().filter(|it| !self.waits_for(it.excludes, &mut logged));
             let requests = ready.cloned().collect();
-            let mut reports = self.read_logs(requests).await;
-            let held = reports.extract_if(.., |report| needs_level(image, report)).last();
-            if let Some(report) = held.filter(|_| self.waited_ms() >= GRACE_MS) {
-                self.log_level_wait(&report.request.partition);
-            }
+            let reports = self.read_logs(requests).await;
             let has_news = *is_due || !reports.is_empty();
             let request = BrokerRequest::ReportLogs { incarnation: self.incarnation, reports };
             if has_news {
@@ -163,21 +152,6 @@ impl LogReporter {
         waited_ms < limit_ms
     }
 
-    fn log_level_wait(&self, partition: &TopicPartition) {
-        if !self.has_logged_level.replace(true) {
-            tracing::warn!(
-                %partition,
-                "replica recovery is waiting for all nodes to be upgraded and, if the level does \
-                 not rise by itself, for `ottla features upgrade --feature \
-                 {METADATA_LEVEL_FEATURE}={}`; `ottla configs --alter --topic {} --add-config \
-                 unclean.leader.election.enable=true` gives up the records that the next leader \
-                 lacks",
-                MetadataLevel::LOG_MERGE,
-                partition.topic
-            );
-        }
-    }
-
     fn waited_ms(&self) -> u64 {
         self.registered_ms.map_or(0, |since| monotonic_ms() - since)
     }
@@ -206,12 +180,4 @@ impl LogReporter {
         };
         join_all(requests.into_iter().map(read)).await.into_iter().flatten().collect()
     }
-}
-
-/// Whether to hold back a report whose pending batches the metadata level would drop.
-fn needs_level(image: &MetadataImage, LogReport { request, log }: &LogReport) -> bool {
-    image.metadata_level() < MetadataLevel::LOG_MERGE
-        && log.as_ref().is_some_and(|log| !log.pending.is_empty())
-        && !image.has_complete_replica(request.topic_id, request.partition.partition)
-        && !image.allows_unclean(request.topic_id, request.partition.partition)
 }

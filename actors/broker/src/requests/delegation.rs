@@ -1,8 +1,8 @@
 //! Both ends of the exchange by which a node hands one of its connections to an embedded client.
 //!
 //! The node connects as itself, then names the client in a tagged field of ApiVersions. From then
-//! on the connection has that client's rights and quotas, for good. The response repeats the tag,
-//! because an earlier release ignores it and would go on serving the node.
+//! on the connection has that client's rights and quotas, for good. The response repeats the tag if
+//! that has happened.
 //!
 //! The field is text: the engine's run, then, unless access is full, the client's address or a
 //! dash, and the principal with its groups. Spaces separate them.

@@ -6,13 +6,12 @@ use std::sync::Arc;
 use kafka_protocol::error::ResponseError;
 use kafka_protocol::messages::{
     ConsumerGroupDescribeResponse, DescribeGroupsResponse, ListGroupsResponse, OffsetFetchResponse,
-    ShareGroupDescribeResponse,
+    ShareGroupDescribeResponse, StreamsGroupDescribeResponse,
 };
 use kafka_protocol::protocol::{Encodable, Message};
 use ottla_coordinator::group::{self, Caller, ClientLibrary, Response};
 use ottla_metadata::acl::Resource;
 use ottla_runtime::ReplyPort;
-use ottla_wire::messages::StreamsGroupDescribeResponse;
 use uuid::Uuid;
 
 use super::Request;
@@ -51,10 +50,8 @@ fn java_host(peer: SocketAddr) -> String {
 
 /// Why the group protocol of this name is not served, if it is not.
 pub(super) fn why_disabled(node: &Node, protocol: &str) -> Option<String> {
-    if !node.settings.enables_group_protocol(protocol) {
-        return Some(format!("group.coordinator.rebalance.protocols does not list {protocol}"));
-    }
-    node.image.load().require_group_protocols().err().map(|error| error.message.unwrap_or_default())
+    let is_disabled = !node.settings.enables_group_protocol(protocol);
+    is_disabled.then(|| format!("group.coordinator.rebalance.protocols does not list {protocol}"))
 }
 
 /// Sends a call to the coordinator of `group_id`, if the client has the right to. `convert` turns

@@ -26,7 +26,6 @@ use ottla_wire::codec::reason;
 
 use super::{Request, advertise};
 use crate::coordinator::coordinator_of;
-use crate::transaction::LEVEL_TOO_LOW;
 
 /// The first version whose request has several keys.
 const BATCHED: i16 = 4;
@@ -52,7 +51,6 @@ const SHARE_PARTITION: i8 = 2;
 
 fn look_up(mut request: Request) {
     let Ok(body) = request.decode::<FindCoordinatorRequest>() else { return };
-    let image = request.node.image.load_full();
     let keys = match request.header.version {
         BATCHED.. => &body.coordinator_keys[..],
         _ => std::slice::from_ref(&body.key),
@@ -66,20 +64,12 @@ fn look_up(mut request: Request) {
     }
     let refusal = match body.key_type {
         GROUP => return create_and_find(request, body, CONSUMER_OFFSETS),
-        TRANSACTION if request.node.transactions.is_enabled(&image) => {
-            return create_and_find(request, body, TRANSACTION_STATE);
-        }
-        TRANSACTION => ApiError::new(ResponseError::CoordinatorNotAvailable, LEVEL_TOO_LOW),
+        TRANSACTION => return create_and_find(request, body, TRANSACTION_STATE),
         SHARE_PARTITION if request.header.version >= SHARE => {
-            match image.require_group_protocols() {
-                Ok(()) if keys.iter().any(|key| is_share_key(key)) => {
-                    return create_and_find(request, body, SHARE_GROUP_STATE);
-                }
-                Ok(()) => {
-                    ApiError::new(ResponseError::InvalidRequest, "expected group:topicId:partition")
-                }
-                Err(refusal) => refusal,
+            if keys.iter().any(|key| is_share_key(key)) {
+                return create_and_find(request, body, SHARE_GROUP_STATE);
             }
+            ApiError::new(ResponseError::InvalidRequest, "expected group:topicId:partition")
         }
         SHARE_PARTITION => ApiError::new(ResponseError::InvalidRequest, ""),
         _ => ApiError::new(ResponseError::InvalidRequest, INVALID_REQUEST),

@@ -73,7 +73,7 @@ async fn serve(request: Request, body: WriteTxnMarkersRequest) {
         let Ok(replies) = replies.await else { return };
         results.extend(replies);
     }
-    if !is_broker || !(request.is_from_node() || request.may_be_replication()) {
+    if !is_broker || !request.is_from_node() {
         log_manual_markers(&request, &entries, &results);
     }
     request.respond(&response(&body, results));
@@ -89,12 +89,9 @@ fn write(node: &Node, image: &MetadataImage, entry: Entry<'_>, reply: ReplyPort<
     if marker.producer_id.0 < 0 || marker.producer_epoch.0 < 0 {
         return reply.send(Err(ResponseError::InvalidRequest));
     }
-    if !node.transactions.is_enabled(image) {
-        // This broker's image may only be behind the coordinator's, which retries on this error.
-        return reply.send(Err(ResponseError::NotLeaderOrFollower));
-    }
-    let version = entry.marker.unknown_tagged_fields.get(&TRANSACTION_VERSION_TAG);
-    let bumps_epoch = version.and_then(|bytes| bytes.first()).is_some_and(|it| *it >= 2);
+    let tagged = entry.marker.unknown_tagged_fields.get(&TRANSACTION_VERSION_TAG);
+    let bumps_epoch = entry.marker.transaction_version >= 2
+        || tagged.and_then(|bytes| bytes.first()).is_some_and(|it| *it >= 2);
     match targets::by_name(image, entry.topic, entry.partition) {
         Ok(target) => {
             let done = |written| reply.send(written);

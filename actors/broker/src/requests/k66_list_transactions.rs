@@ -68,7 +68,7 @@ async fn serve(mut request: Request, body: ListTransactionsRequest, pattern: Opt
     {
         return reject(request, denied);
     }
-    if requested.is_some() && node.access.is_some() && !request.may_as_node(Operation::Describe) {
+    if requested.is_some() && node.access.is_some() && !request.is_from_node() {
         return reject(request, ResponseError::ClusterAuthorizationFailed);
     }
     let lists_all = requested.is_none();

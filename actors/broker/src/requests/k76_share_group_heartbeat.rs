@@ -2,7 +2,6 @@
 
 use kafka_protocol::error::ResponseError;
 use kafka_protocol::messages::{ShareGroupHeartbeatRequest, ShareGroupHeartbeatResponse};
-use kafka_protocol::protocol::StrBytes;
 use ottla_coordinator::group::{self, Response, ShareRequest, ShareResponse};
 use ottla_metadata::acl::Resource;
 use uuid::Uuid;
@@ -14,12 +13,6 @@ pub(crate) fn handle(mut request: Request) {
     let Ok(body) = request.decode::<ShareGroupHeartbeatRequest>() else { return };
     let refusal =
         |error: ResponseError| ShareGroupHeartbeatResponse::default().with_error_code(error.code());
-    let supported = request.node.image.load().require_group_protocols();
-    if let Err(error) = supported {
-        request.warn_once(format_args!("{error}"));
-        let message = error.message.map(StrBytes::from_string);
-        return request.respond(&refusal(error.code).with_error_message(message));
-    }
     let id = body.group_id.clone();
     if let Some(names) = &body.subscribed_topic_names {
         let topics = names.iter().map(|name| Resource::topic(name));

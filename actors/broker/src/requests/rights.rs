@@ -11,10 +11,7 @@ use ottla_wire::base::Bug;
 use ottla_wire::codec::ApiKey;
 
 use super::{Handler, Request};
-use crate::access::{AccessControl, Attempt, has_broker_without_token};
-use crate::changes::EMBEDDED;
-use crate::interbroker;
-use crate::replica::FETCHER_CLIENT_ID;
+use crate::access::{AccessControl, Attempt};
 
 /// What an API needs.
 #[derive(Clone, Copy)]
@@ -150,9 +147,7 @@ impl Request {
     /// Like [`Self::check`] without the log line.
     pub(super) fn may(&self, operation: Operation, resource: Resource<'_>) -> bool {
         self.node.access.as_ref().is_none_or(|control| {
-            self.acls_allow(control, operation, resource)
-                || self.may_as_node(operation)
-                || self.may_as_old_broker(control, operation, resource)
+            self.acls_allow(control, operation, resource) || self.is_from_node()
         })
     }
 
@@ -179,15 +174,6 @@ impl Request {
         }
         let token = self.session.node_token.get();
         token.is_some_and(|it| it.is_registered(&self.node.image.load())) && self.may_replicate()
-            || self.session.principal().is_node() && self.claims_to_be_old_broker()
-    }
-
-    /// Whether the request may be part of replication or of a transaction, from a broker of an
-    /// earlier release that cannot prove it.
-    pub(super) fn may_be_replication(&self) -> bool {
-        self.claims_to_be_old_broker()
-            && self.header.client_id.as_deref() != Some(EMBEDDED.0)
-            && self.may_replicate()
     }
 
     /// Whether the peer has ClusterAction, and has connected where brokers do.
@@ -225,48 +211,8 @@ impl Request {
         control.decide(&self.node.image.load(), attempt).is_allowed()
     }
 
-    /// Whether the peer is another broker, and so may perform `operation` on every resource.
-    pub(super) fn may_as_node(&self, operation: Operation) -> bool {
-        self.is_from_node()
-            || operation == Operation::Describe
-                && self.claims_to_be_old_broker()
-                && self.may_replicate()
-    }
-
-    /// Whether a broker without a token may act for its embedded engine or its sweeper. Its
-    /// principal must have been granted ClusterAction, which suffices to register as a node, and
-    /// a Deny still holds.
-    fn may_as_old_broker(
-        &self,
-        control: &AccessControl,
-        operation: Operation,
-        resource: Resource<'_>,
-    ) -> bool {
-        let image = self.node.image.load();
-        let decide =
-            |operation, resource| control.decide(&image, self.attempt(operation, resource));
-        self.claims_to_be_old_broker()
-            && decide(operation, resource) == Verdict::NotGranted
-            && matches!(
-                decide(Operation::ClusterAction, Resource::CLUSTER),
-                verdict @ Verdict::ByAcl(_) if verdict.is_allowed()
-            )
-    }
-
     pub(super) fn is_at_controller_listener(&self) -> bool {
         let cluster = self.node.controller.cluster();
         cluster.is_some_and(|it| it.is_controller_listener(&self.session.listener.name))
-    }
-
-    /// Whether the request has the listener and a client id that other brokers use. That counts
-    /// only during an upgrade, while a broker runs that has no token to present.
-    fn claims_to_be_old_broker(&self) -> bool {
-        let id = self.header.client_id.as_deref().unwrap_or_default();
-        let others = [interbroker::CLIENT_ID, interbroker::METRICS_CLIENT_ID, EMBEDDED.0];
-        (id.starts_with(FETCHER_CLIENT_ID) || others.contains(&id))
-            && self.node.controller.cluster().is_some()
-            && self.session.listener.name == self.node.settings.inter_broker_listener_name
-            && self.session.embedded().is_none()
-            && has_broker_without_token(&self.node.image.load())
     }
 }

@@ -12,10 +12,9 @@ use uuid::Uuid;
 use super::{Request, group_call};
 use crate::node::Node;
 
-/// Checks the client's right to the group, and the metadata level.
+/// Checks the client's right to the group.
 pub(super) fn admit(request: &Request, group: &str) -> Result<(), ResponseError> {
-    request.authorize(Resource::group(group))?;
-    request.node.image.load().require_group_protocols().map_err(|error| error.code)
+    request.authorize(Resource::group(group))
 }
 
 /// Returns the topics whose state was listed, reset or deleted.

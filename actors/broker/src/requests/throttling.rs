@@ -26,14 +26,12 @@ pub(super) struct QuotaCache(RefCell<Option<Cached>>);
 struct Cached {
     source: Arc<ottla_metadata::Quotas>,
     client_id: String,
-    may_be_replication: bool,
     quotas: Option<Arc<ClientQuotas>>,
 }
 
 impl QuotaCache {
     /// The quotas that apply to `request`. Other nodes have none, and ApiVersions, which precedes
-    /// the login, is free. What may be replication is spared only the request quota, because
-    /// anybody can send its client id.
+    /// the login, is free.
     pub(super) fn of(&self, request: &Request) -> Option<Arc<ClientQuotas>> {
         let (node, image) = (&request.node, request.node.image.load());
         if matches!(request.header.api_key, ApiKey::ApiVersions | ApiKey::Envelope)
@@ -44,20 +42,15 @@ impl QuotaCache {
         let client_id = request.header.client_id.as_deref().unwrap_or_default();
         let mut cached = self.0.borrow_mut();
         cached.take_if(|it| !Arc::ptr_eq(&it.source, image.quotas()) || it.client_id != client_id);
-        let may_be_replication = request.may_be_replication();
-        cached.take_if(|it| it.may_be_replication != may_be_replication);
         let cached = cached.get_or_insert_with(|| {
             let user = request.session.principal().name();
             let mut latest = request.session.quotas.lock();
             let buckets = &node.quota_buckets;
             let quotas =
                 buckets.of_client(&node.settings, &image, user, client_id, latest.as_deref());
-            *latest = match may_be_replication {
-                true => quotas.map(|quotas| Arc::new(quotas.without(QuotaKind::Request))),
-                false => quotas.map(Arc::new),
-            };
+            *latest = quotas.map(Arc::new);
             let (source, client_id) = (Arc::clone(image.quotas()), client_id.to_owned());
-            Cached { source, client_id, may_be_replication, quotas: latest.clone() }
+            Cached { source, client_id, quotas: latest.clone() }
         });
         cached.quotas.clone()
     }

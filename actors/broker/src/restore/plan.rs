@@ -5,9 +5,7 @@ use std::time::Duration;
 
 use ottla_bucket::{Catalog, Extent, LogKey, Point, SavedLog};
 use ottla_config::{Settings, restored_topic_defaults, topic_config};
-use ottla_metadata::{
-    CONNECT_CONFIGS, MetadataImage, MetadataLevel, MetadataRecord, MetadataRestore, Timeline,
-};
+use ottla_metadata::{CONNECT_CONFIGS, MetadataImage, MetadataRecord, MetadataRestore, Timeline};
 use ottla_remote::{Bucket, BucketError};
 use ottla_wire::base::{BrokerId, Offset, TopicPartition};
 
@@ -146,8 +144,7 @@ impl Plan {
             partitions: logs.len(),
             bytes: logs.iter().map(PlannedLog::bytes).sum(),
             is_drill: timeline.is_drill(),
-            original_keeps_bucket: newest.as_ref().unwrap_or(&saved).metadata_level()
-                >= MetadataLevel::BUCKET_OWNER,
+            original_keeps_bucket: newest.as_ref().unwrap_or(&saved).tracks_bucket_owner(),
             kept_defaults: restored_topic_defaults(&settings, &saved.saved_topic_defaults()),
             excluded_topics,
             access: RestoredAccess::of(&saved, newest.as_ref()),

@@ -80,11 +80,7 @@ impl Persister {
         image: &MetadataImage,
         delta: Option<&ImageDelta>,
     ) {
-        if !image.supports_group_protocols() {
-            return;
-        }
-        // The topic may be older than the level, if it came with a directory of Kafka.
-        self.shared.coordinators.on_image(host, image, delta.filter(|it| !it.features_changed));
+        self.shared.coordinators.on_image(host, image, delta);
         if delta.is_none_or(|it| !it.deleted_topics.is_empty()) && host.knows_all_topics() {
             self.shared.coordinators.publish(TopicsDeleted);
         }

@@ -11,9 +11,7 @@ use ottla_config::{TieringConfig, delays_delivery, max_expired_bytes, topic_conf
 use ottla_log::compaction::Unfinished;
 use ottla_log::partition::PartitionError;
 use ottla_log::storage::{LocalTier, age_limit};
-use ottla_metadata::{
-    MetadataImage, MetadataLevel, TieredChange, TieredRange, TopicImage, is_internal_topic,
-};
+use ottla_metadata::{MetadataImage, TieredChange, TieredRange, TopicImage, is_internal_topic};
 use ottla_runtime::{
     Child, ExitNotice, LastResort, ReplyPort, Route, Supervisor, monotonic_ms, now, run_later,
     timeout,
@@ -157,8 +155,7 @@ async fn review_topic(
     let overrides = image.topic_config(&topic.name);
     let config = topic_config(&settings, &overrides);
     let copies = TieringConfig::of(&settings, &overrides).copies;
-    let may_begin =
-        copies && !config.cleanup_policy.compact && image.metadata_level() >= MetadataLevel::BUCKET;
+    let may_begin = copies && !config.cleanup_policy.compact;
     let retention = match applies_retention && config.cleanup_policy.delete {
         true => Retention {
             ms: age_limit(

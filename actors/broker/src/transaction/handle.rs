@@ -1,6 +1,5 @@
 //! Finds the coordinator of a transactional id, and calls those of this broker.
 
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Once};
 use std::time::Duration;
 
@@ -22,10 +21,6 @@ use crate::coordinator::{CoordinatorHost, Coordinators, coordinator_of};
 use crate::partition::messages::SyncReplica;
 
 const V1_ADD: AddMode = AddMode::Add(TransactionVersion::V1);
-
-/// Why transactional requests are rejected during an upgrade.
-pub(crate) const LEVEL_TOO_LOW: &str = "transactions need ottla.metadata.level 3: upgrade every \
-     node, then check the level with `ottla features describe`";
 
 /// The transaction metrics of one broker.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -56,7 +51,6 @@ pub(super) struct Shared {
     coordinators: Coordinators<TransactionService>,
     producer_ids: ProducerIds,
     actors_started: Once,
-    has_logged_level: AtomicBool,
     /// The transactions that wait for the operator, and whether each has since the last sweep.
     pub(super) doubts: Mutex<HashMap<(Producer, TopicPartition), bool>>,
     /// What the coordinators were last told.
@@ -71,7 +65,6 @@ impl TransactionsHandle {
             remote_adds: RemoteAdds::default(),
             producer_ids: ProducerIds::default(),
             actors_started: Once::new(),
-            has_logged_level: AtomicBool::new(false),
             doubts: Mutex::default(),
             published: Mutex::default(),
         }))
@@ -86,17 +79,13 @@ impl TransactionsHandle {
         delta: Option<&ImageDelta>,
     ) {
         let Shared { coordinators, actors_started, .. } = &*self.0;
-        if !image.supports_transactions() {
-            return;
-        }
         if image.topic(TRANSACTION_STATE).is_some() {
             actors_started.call_once(|| {
                 markers::start(self, &coordinators.service().sender);
                 sweeper::start(self);
             });
         }
-        // The topic may be older than the level, if it came with a directory of Kafka.
-        coordinators.on_image(host, image, delta.filter(|delta| !delta.features_changed));
+        coordinators.on_image(host, image, delta);
         let max_batch_bytes = coordinators.service().max_batch_bytes(image);
         let legacy_loss_below = image.has_legacy_loss().then(|| image.min_producer_id());
         let state = ClusterState { max_batch_bytes, legacy_loss_below };
@@ -121,22 +110,10 @@ impl TransactionsHandle {
         }
     }
 
-    /// Whether the metadata level allows transactions. Logs the reason once if it does not.
-    pub(crate) fn is_enabled(&self, image: &MetadataImage) -> bool {
-        let is_enabled = image.supports_transactions();
-        if !is_enabled && !self.0.has_logged_level.swap(true, Ordering::Relaxed) {
-            tracing::warn!(level = %image.metadata_level(), "{LEVEL_TOO_LOW}");
-        }
-        is_enabled
-    }
-
     /// Returns the coordinator of `id`, creating the transaction topic if necessary.
     pub(crate) async fn find_coordinator(&self, id: &str) -> Result<BrokerId, ApiError> {
         let host = &self.0.host;
         let unavailable = |why| ApiError::new(ResponseError::CoordinatorNotAvailable, why);
-        if !self.is_enabled(&host.image.load()) {
-            return Err(unavailable(LEVEL_TOO_LOW));
-        }
         if host.image.load().topic(TRANSACTION_STATE).is_none() {
             host.controller.create_internal_topic(TRANSACTION_STATE).await?;
         }
@@ -187,8 +164,8 @@ impl TransactionsHandle {
         let image = self.0.host.image.load();
         let id = call.request.transactional_id().filter(|id| !id.is_empty()).cloned();
         let Some(id) = id else { return done(Response::Failed(ResponseError::InvalidRequest)) };
-        if let Err(error) = self.check_serving(&image) {
-            return done(Response::Failed(error));
+        if !self.0.host.has_lease() {
+            return done(Response::Failed(ResponseError::NotCoordinator));
         }
         let index = self.0.coordinators.index_of(&image, &id);
         if !must_sync(&call.request) {
@@ -221,16 +198,6 @@ impl TransactionsHandle {
         response.await.unwrap_or(Response::Failed(ResponseError::NotCoordinator))
     }
 
-    fn check_serving(&self, image: &MetadataImage) -> Result<(), ResponseError> {
-        if !self.is_enabled(image) {
-            Err(ResponseError::CoordinatorNotAvailable)
-        } else if !self.0.host.has_lease() {
-            Err(ResponseError::NotCoordinator)
-        } else {
-            Ok(())
-        }
-    }
-
     /// The partitions of the transaction topic that the ListTransactions response of `broker` must
     /// cover.
     pub(crate) fn indexes_to_list(image: &MetadataImage, broker: BrokerId) -> Vec<i32> {
@@ -246,7 +213,9 @@ impl TransactionsHandle {
     ) -> Result<(), ResponseError> {
         let mut after = None;
         loop {
-            self.check_serving(&self.0.host.image.load())?;
+            if !self.0.host.has_lease() {
+                return Err(ResponseError::NotCoordinator);
+            }
             let (reply, response) = ReplyPort::oneshot();
             let call = Request::List { filter: Arc::clone(filter), after }.into();
             self.0.coordinators.call_index(index, call, |response| reply.send(Some(response)));

@@ -17,7 +17,7 @@ use ottla_coordinator::transaction::{
     ANY_TIME, CommitRange, Committed, Decision, FORGOTTEN_ID, InitProducer, ListFilter, Listing,
     MarkerBound, Producer, Request, Response, TransactionState, TransactionalId,
 };
-use ottla_metadata::{MetadataLevel, TRANSACTION_STATE};
+use ottla_metadata::TRANSACTION_STATE;
 use ottla_wire::base::fields::{FieldError, Reader, Writer};
 use ottla_wire::base::{BrokerId, Offset, ProducerId, TopicPartition};
 
@@ -134,9 +134,6 @@ impl TransactionsHandle {
             };
             self.list(index, &filter, keep).await.ok()?;
         }
-        if !by_leader.keys().all(|broker| self.knows_outcomes(*broker)) {
-            return None;
-        }
         for (broker, indexes) in by_leader {
             let request = list_request(&filter, &indexes);
             let response = host.brokers.call(broker, 0..=0, request, REQUEST_TIMEOUT).await;
@@ -199,9 +196,6 @@ impl TransactionsHandle {
                 it.map(Committed::untimed)
             });
         }
-        if !self.knows_outcomes(broker) {
-            return None;
-        }
         let mut field = Writer::default();
         field.i64(producer.id.0);
         field.i16(producer.epoch.0);
@@ -213,13 +207,6 @@ impl TransactionsHandle {
         let mut response = host.brokers.call(broker, 0..=0, request, REQUEST_TIMEOUT).await.ok()?;
         let it = response.transaction_states.pop().filter(|it| it.error_code == 0)?;
         it.unknown_tagged_fields.get(&COMMITTED_TAG).map(|it| decode_committed(it)).transpose().ok()
-    }
-
-    /// Whether `broker` understands the tagged fields of these requests. Version 0.1.0 ignores
-    /// them, and would seem to deny every commit.
-    fn knows_outcomes(&self, broker: BrokerId) -> bool {
-        let image = self.0.host.image.load();
-        image.broker(broker).is_some_and(|it| it.supported_level() >= MetadataLevel::LOG_MERGE)
     }
 
     /// Whether no other broker can have led `partition` or a coordinator.

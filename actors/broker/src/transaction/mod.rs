@@ -33,7 +33,7 @@ mod writes;
 use std::sync::Arc;
 
 use arc_swap::ArcSwap;
-pub(crate) use handle::{LEVEL_TOO_LOW, error_of};
+pub(crate) use handle::error_of;
 pub use handle::{TransactionsHandle, TransactionsView};
 use kafka_protocol::messages::{TopicName, TransactionalId};
 use kafka_protocol::protocol::StrBytes;

@@ -65,9 +65,6 @@ impl TransactionsHandle {
             done(results.into_iter().map(|result| result.map_err(for_writer)).collect());
         };
         let image = host.image.load();
-        if !self.is_enabled(&image) {
-            return done(None);
-        }
         if add.mode == AddMode::Verify
             && !host.dynamic.load().transaction_partition_verification_enable
         {

@@ -42,10 +42,6 @@ fn allows(authorizer: &Authorizer, rules: &str, operation: Operation) -> bool {
     authorizer.decide(&acls, subject(&user), operation, Resource::topic("orders")).is_allowed()
 }
 
-fn secure_image() -> MetadataImage {
-    MetadataImage::default().apply([&MetadataLevel::SECURITY.record()]).unwrap().0
-}
-
 fn created(image: &MetadataImage, acls: &[Acl]) -> MetadataImage {
     image.apply(&create_acls(image, acls, &mut FixedRng::default()).records).unwrap().0
 }
@@ -175,12 +171,12 @@ fn changes_are_idempotent_bounded_and_gated_by_the_level() {
     let twice = [one.clone(), one];
     let early = create_acls(&MetadataImage::default(), &twice, rng);
     assert!(early.records.is_empty() && early.response.is_err());
-    let image = created(&secure_image(), &twice);
+    let image = created(&MetadataImage::default(), &twice);
     assert_eq!((image.acls().count(), create_acls(&image, &twice, rng).records.len()), (1, 0));
 
     let deleted = delete_acls(&image, &[AclFilter::default(), AclFilter::exactly(&twice[0])]);
     assert_eq!((deleted.records.len(), deleted.response.unwrap().concat().len()), (1, 2));
-    assert_eq!(image.apply(&deleted.records).unwrap().0, secure_image());
+    assert_eq!(image.apply(&deleted.records).unwrap().0, MetadataImage::default());
 
     let many: Vec<_> = (0..10_001).map(|n| acl(&format!("Allow User:a * Read t{n}"))).collect();
     assert!(create_acls(&image, &many, rng).response.is_err());
@@ -206,13 +202,13 @@ fn an_imported_metadata_log_keeps_its_acls() {
     let import = MetadataImport::from_image(&kafka, broker);
     let records = import_metadata(&new, broker, &import, &|_| Vec::new(), &mut FixedRng::default());
     let image = new.apply(&records).unwrap().0;
-    assert_eq!((image.acls(), image.metadata_level()), (kafka.acls(), MetadataLevel::SECURITY));
+    assert_eq!(image.acls(), kafka.acls());
 }
 
 #[test]
 fn the_corrupt_log_of_one_node_does_not_restore_what_its_cluster_has_revoked() {
     let rules = ["Allow User:a * Read t", "Allow User:b * Read t"].map(acl);
-    let corrupt = created(&secure_image(), &rules);
+    let corrupt = created(&MetadataImage::default(), &rules);
     let revoked = delete_acls(&corrupt, &[AclFilter::exactly(&rules[0])]).records;
     let (cluster, broker) = (corrupt.apply(&revoked).unwrap().0, 1.into());
     let (import, rng) = (MetadataImport::from_image(&corrupt, broker), &mut FixedRng::default());
@@ -221,12 +217,12 @@ fn the_corrupt_log_of_one_node_does_not_restore_what_its_cluster_has_revoked() {
 
 #[test]
 fn a_grant_is_remembered_until_an_acl_changes() {
-    let image = created(&secure_image(), &[acl("Allow User:a * Read t")]);
+    let image = created(&MetadataImage::default(), &[acl("Allow User:a * Read t")]);
     let grant = Grant { topic: Uuid::from_u128(1), operation: Operation::Read };
     let mut cache = GrantCache::default();
     assert!(!cache.contains(&image, grant));
     cache.insert(&image, grant);
-    let (unrelated, _) = image.apply([&MetadataLevel::SECURITY.record()]).unwrap();
+    let (unrelated, _) = image.apply([&MetadataLevel::LATEST.record()]).unwrap();
     assert!(cache.contains(&unrelated, grant));
     assert!(!cache.contains(&image, Grant { operation: Operation::Write, ..grant }));
     assert!(!cache.contains(&image, Grant { topic: Uuid::from_u128(257), ..grant }));
@@ -291,7 +287,7 @@ proptest! {
         name in "[xy]{1,4}",
     ) {
         let mut all: Vec<Acl> = texts.iter().map(|text| acl(text)).collect();
-        let image = created(&secure_image(), &all);
+        let image = created(&MetadataImage::default(), &all);
         let filter = AclFilter { principal: Some(removed), ..AclFilter::default() };
         all.retain(|acl| !filter.matches(acl));
         let image = image.apply(&delete_acls(&image, &[filter]).records).unwrap().0;

@@ -18,8 +18,8 @@ use super::{
 };
 use crate::acl::Acl;
 use crate::{
-    ApiError, Decision, DecisionContext, MetadataImage, MetadataLevel, MetadataRecord,
-    PRODUCER_ID_BLOCK, raise_leader_epoch, skip_producer_ids, validate_topic_name,
+    ApiError, Decision, DecisionContext, MetadataImage, MetadataRecord, PRODUCER_ID_BLOCK,
+    raise_leader_epoch, skip_producer_ids, validate_topic_name,
 };
 
 /// How far a copy's leader epoch is set above the source's. Clients ignore a lower epoch than they
@@ -150,7 +150,6 @@ impl MetadataImage {
 
     /// Checks that `mirror` can be created, or already runs with the same options.
     pub fn check_new_mirror(&self, mirror: &Mirror) -> Result<(), ApiError> {
-        self.require_level(MetadataLevel::MIRRORS, "mirrors")?;
         let Mirror { name, options, client_settings, .. } = mirror;
         if validate_topic_name(name).is_err() {
             return Err(invalid("a mirror's name has 1 to 249 letters, digits, '.', '_' and '-'"));

@@ -10,7 +10,7 @@ use crate::alter_configs::check_values;
 use crate::codec::{CodecError, Reader, Writer};
 use crate::{
     ApiError, ConfigRecord, ConfigResource, Decision, DecisionContext, MetadataImage,
-    MetadataLevel, MetadataRecord, ResourceType,
+    MetadataRecord, ResourceType,
 };
 
 /// The group key with the address and principal on whose behalf dead letters are written. Clients
@@ -75,14 +75,10 @@ pub(super) fn sync(
         context.rules.validate(&resource, &settings, &existing)?;
         context.rules.check_supported(image, &resource, &settings)
     };
-    let remembers = image.metadata_level() >= MetadataLevel::BUCKET_OWNER;
     let known = image.mirrors.queues.get(&source.key()).map(|it| it.settings.clone());
     let known = known.unwrap_or_default();
     let keys: BTreeSet<_> = known.keys().chain(source.settings.keys()).collect();
-    let has_changed = |key: &&String| match remembers {
-        true => known.get(*key) != source.settings.get(*key),
-        false => !existing.contains_key(*key),
-    };
+    let has_changed = |key: &&String| known.get(*key) != source.settings.get(*key);
     let mut accepted: Vec<&String> = keys.into_iter().filter(has_changed).collect();
     if check(&accepted).is_err() {
         for key in std::mem::take(&mut accepted) {
@@ -105,7 +101,7 @@ pub(super) fn sync(
             value: source.settings.get(*key).cloned(),
         })
     }));
-    if remembers && !accepted.is_empty() {
+    if !accepted.is_empty() {
         let settings = with_changes(&known, source, &accepted);
         let copied = Arc::new(QueueSettings { settings, ..source.clone() });
         decision.records.push(MetadataRecord::Mirror(MirrorRecord::Queue(copied)));

@@ -17,8 +17,8 @@ use crate::create_topics::check_new_name;
 use crate::placement::Placer;
 use crate::reports::ReportedPoint;
 use crate::{
-    ApiError, Decision, DecisionContext, MetadataImage, MetadataLevel, MetadataRecord,
-    PartitionRecord, TopicRecord, is_internal_topic, raise_leader_epoch,
+    ApiError, Decision, DecisionContext, MetadataImage, MetadataRecord, PartitionRecord,
+    TopicRecord, is_internal_topic, raise_leader_epoch,
 };
 
 /// The most recoveries that run at once.
@@ -140,7 +140,6 @@ pub(super) fn begin(
 }
 
 fn check(image: &MetadataImage, saved: &SavedTopic) -> Result<(), ApiError> {
-    image.require_level(MetadataLevel::BUCKET_OWNER, "recoveries of topics")?;
     if is_internal_topic(&saved.name) || is_internal_topic(&saved.source.topic) {
         return Err(invalid("internal topics come back only with `ottla restore`"));
     }

@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
 use super::{Adoption, BackupSource, QueueSettings};
-use crate::{ImageDelta, MetadataImage, MetadataLevel, MetadataRecord};
+use crate::{ImageDelta, MetadataImage, MetadataRecord};
 
 /// How many ids of deleted topics the metadata remembers.
 pub(super) const MAX_DELETED_IDS: usize = 10_000;
@@ -273,7 +273,7 @@ impl MetadataImage {
     }
 
     pub(crate) fn record_topic_deletion(&mut self, id: TopicId) {
-        if self.metadata_level() < MetadataLevel::MIRRORS {
+        if !self.remembers_deletions() {
             return;
         }
         let is_mirrored = self.mirrored_topic(id).is_some();

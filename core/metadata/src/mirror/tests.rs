@@ -49,8 +49,7 @@ fn orders() -> SourceTopic {
 impl Cluster {
     fn with_mirror() -> Self {
         let mut cluster = Self { image: cluster(2), rng: FixedRng::default() };
-        assert!(cluster.change(MirrorChange::Create(mirror())).is_err(), "the level is too low");
-        cluster.apply(&[MetadataLevel::MIRRORS.record()]);
+        cluster.apply(&[MetadataLevel::LATEST.record()]);
         cluster.change(MirrorChange::Create(mirror())).unwrap();
         cluster
     }
@@ -103,8 +102,6 @@ fn only_its_own_steps_move_an_adoption_on() {
     let adoption = Some(Adoption { forks, source_partitions: 1, ..Adoption::default() });
     let topic = Arc::new(MirroredTopic { adoption, ..copy });
     let begin = MirrorChange::Adopt { topic, step: AdoptionStep::Begin };
-    assert!(cluster.change(begin.clone()).is_err(), "the level is too low");
-    cluster.apply(&[MetadataLevel::LATEST.record()]);
     cluster.change(begin).unwrap();
     let next = |cluster: &Cluster, step| {
         let topic = Arc::clone(cluster.image.mirrored_topic(ORDERS).unwrap());
@@ -311,8 +308,6 @@ fn recovery(sequence: u64, replicas: &[i32]) -> MirrorChange {
 #[test]
 fn a_recovered_topic_is_hidden_until_its_current_leaders_have_finished() {
     let mut cluster = Cluster::with_mirror();
-    assert!(cluster.change(recovery(3, &[2, 1])).is_err(), "the level is too low");
-    cluster.apply(&[MetadataLevel::BUCKET_OWNER.record()]);
     cluster.change(recovery(3, &[2, 1])).unwrap();
     let topic_id = cluster.image.topic("orders").unwrap().id;
     assert_eq!(cluster.image.partition("orders", 0).unwrap().replicas, ids(&[2, 1]));
@@ -333,7 +328,6 @@ fn a_recovered_topic_is_hidden_until_its_current_leaders_have_finished() {
 #[test]
 fn a_recovery_uses_the_remaining_brokers_and_can_be_cancelled() {
     let mut cluster = Cluster::with_mirror();
-    cluster.apply(&[MetadataLevel::BUCKET_OWNER.record()]);
     let empty = cluster.image.clone();
     assert_eq!(cluster.change(recovery(3, &[1, 7, 8])).unwrap().topics[0].replication_factor, 2);
     let running = cluster.image.clone();

@@ -169,7 +169,6 @@ pub fn read_quota_alteration(entry: &EntryData) -> Result<Vec<ClientQuotaRecord>
 /// Applies validated changes, all or none.
 #[must_use]
 pub fn alter_quotas(
-    image: &MetadataImage,
     changes: &[ClientQuotaRecord],
     validate_only: bool,
 ) -> Decision<Result<(), ApiError>> {
@@ -178,7 +177,7 @@ pub fn alter_quotas(
         changes.len() > MAX_CHANGES || names.map(String::len).sum::<usize>() > MAX_TEXT_BYTES;
     let response = match is_large {
         true => invalid("too many quota changes for one request: split it"),
-        false => image.require_security_level("client quotas"),
+        false => Ok(()),
     };
     let written = changes.iter().filter(|_| response.is_ok() && !validate_only);
     Decision { records: written.cloned().map(MetadataRecord::ClientQuota).collect(), response }

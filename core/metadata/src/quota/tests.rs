@@ -6,7 +6,7 @@ use kafka_protocol::messages::describe_client_quotas_request::ComponentData;
 use kafka_protocol::protocol::StrBytes;
 
 use super::*;
-use crate::{MetadataImage, MetadataLevel};
+use crate::MetadataImage;
 
 /// The entities that apply to client `c` of user `u`, from the least specific on.
 const LEVELS: [&str; 8] = [
@@ -30,11 +30,9 @@ fn entry(entity: &'static str, key: &'static str, value: f64) -> EntryData {
 }
 
 fn altered(image: &MetadataImage, entity: &'static str, value: f64) -> MetadataImage {
-    let image = image.apply([&MetadataLevel::SECURITY.record()]).unwrap().0;
     let changes = read_quota_alteration(&entry(entity, "producer_byte_rate", value)).unwrap();
-    assert_eq!(alter_quotas(&image, &changes, true).records, []);
-    assert_eq!(alter_quotas(&MetadataImage::default(), &changes, false).records, []);
-    image.apply(&alter_quotas(&image, &changes, false).records).unwrap().0
+    assert_eq!(alter_quotas(&changes, true).records, []);
+    image.apply(&alter_quotas(&changes, false).records).unwrap().0
 }
 
 #[test]

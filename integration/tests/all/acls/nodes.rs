@@ -13,7 +13,6 @@ use super::{STRANGER, WAIT, append, create, creation, with_authorizer};
 use crate::cluster::stall_tolerant;
 use crate::cluster_faults::{command_output, wait_for_line};
 use crate::monitoring::run;
-use crate::upgrade::previous_release;
 
 /// The client ids with which brokers connect to each other.
 const BROKER_IDS: [&str; 4] = ["ottla-replica-0-1", "ottla-broker", "ottla-metrics", "engine"];
@@ -132,27 +131,6 @@ fn where_all_is_open_by_default_a_brokers_client_id_does_not_lift_an_acl() {
     let deny = "acls --add --deny-principal User:* --deny-host 127.0.0.1 --cluster";
     assert!(command_output(deny, &bootstrap).contains("would shut out the nodes"));
     write_to_all_replicas(&mut cluster);
-}
-
-#[test]
-#[ignore = "full: previous release"]
-fn during_an_upgrade_a_brokers_client_id_does_not_lift_a_deny() {
-    let options = with_authorizer().set("super.users", "User:ANONYMOUS");
-    let mut cluster = start_with_topic(options.binary(previous_release()));
-    let stranger = STRANGER.to_string();
-    let rights = ["All Cluster kafka-cluster", "All Topic t"];
-    let mut acls = rights.map(|right| creation(right, "127.0.0.1")).to_vec();
-    acls.push(creation("ClusterAction Cluster kafka-cluster", &stranger));
-    acls.push(creation("Write Topic t", &stranger).with_permission_type(2));
-    for id in 1..=3 {
-        create(&mut RawClient::connect(cluster.node(id).port()).unwrap(), acls.clone());
-    }
-    cluster.node(1).set_binary(None);
-    roll(&mut cluster, "super.users", "");
-    for client_id in BROKER_IDS {
-        let client = RawClient::connect_from(STRANGER, cluster.node(1).port()).unwrap();
-        assert_eq!(append(&mut client.with_client_id(client_id), "t"), 29, "{client_id}");
-    }
 }
 
 /// Asserts that ClusterAction and a broker's client id give no access to a topic.

@@ -64,15 +64,6 @@ async fn handles_are_validated_in_order_and_by_each_strategy() {
 }
 
 #[actix::test]
-async fn validation_is_refused_while_an_older_node_may_lead() {
-    let builder = Engine::ephemeral().config("ottla.metadata.level.auto.upgrade", false);
-    let engine = builder.without_listener().start().await.unwrap();
-    let error = set(&engine, "confluent.value.schema.validation", "true").await.unwrap_err();
-    assert!(error.contains("metadata level 5"), "{error}");
-    engine.stop().await;
-}
-
-#[actix::test]
 async fn a_table_reads_older_and_newer_versions_as_its_own_type() {
     type Trip = BTreeMap<String, i64>;
     let engine = Engine::ephemeral().without_listener().start().await.unwrap();

@@ -27,7 +27,7 @@ const MAX_REQUEST_TIME: Duration = Duration::from_secs(600);
 /// A connection to another node's controller listener.
 pub(super) struct PeerConnection {
     connection: Connection,
-    /// The other end, unless it is an earlier release.
+    /// The other end, unless it has no cluster yet.
     pub(super) peer: Option<NodeIdentity>,
     round_trip_ms: u64,
     /// The bytes received so far.

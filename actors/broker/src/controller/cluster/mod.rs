@@ -10,6 +10,7 @@
 //! | `connection` | A connection to a controller listener, with timeouts for slow links |
 //! | `directory` | The addresses of the controllers |
 //! | `discovery` | Finds the cluster to join, or the voters to form one with |
+//! | `old_peers` | Keeps this node from starting beside nodes below the lowest metadata level |
 //! | `origin` | Which restore the cluster comes from, and which nodes it awaits |
 //! | `status` | This process's lifecycle and lease |
 //! | `contacts` | The liveness of the other nodes |
@@ -26,6 +27,7 @@ mod directory;
 mod discovery;
 mod inbound;
 mod observer;
+mod old_peers;
 mod origin;
 mod peer;
 mod peers;
@@ -52,6 +54,7 @@ pub(crate) use discovery::{
 };
 use futures_util::future::{LocalBoxFuture, join_all};
 use kafka_protocol::messages::{EnvelopeRequest, EnvelopeResponse};
+pub(crate) use old_peers::OldPeers;
 pub use origin::RestoreSource;
 pub(crate) use origin::{Origin, ask_origins};
 use ottla_client::{Connection, Transport};

@@ -84,9 +84,15 @@ pub(super) struct PeerActor {
     _exit_notice: ExitNotice,
 }
 
+/// A connection whose other end is the expected node.
+pub(super) struct Verified {
+    connection: PeerConnection,
+    incarnation: Uuid,
+}
+
 struct Link {
     address: Address,
-    connection: Rc<PeerConnection>,
+    peer: Rc<Verified>,
     /// The future that waits for the connection to close.
     watcher: SpawnHandle,
 }
@@ -120,16 +126,16 @@ impl PeerActor {
     fn connect(&mut self, request: Option<PeerRequest>, ctx: &mut Context<Self>) {
         if let Some(link) = self.link.take() {
             ctx.cancel_future(link.watcher);
-            self.on_closed(&link.connection);
+            self.on_closed(&link.peer);
         }
         let Some(address) = self.handles.directory.address_of(self.node) else { return };
         let opening = open(self.handles.clone(), self.node, address.clone());
         #[expect(clippy::disallowed_methods, reason = "this actor never migrates")]
         ctx.wait(opening.into_actor(self).map(move |opened, actor, ctx| match opened {
-            Ok(connection) => {
-                let connection = actor.on_connected(address, connection, ctx);
+            Ok(peer) => {
+                let peer = actor.on_connected(address, peer, ctx);
                 if let Some(request) = request {
-                    actor.send(connection, request, ctx);
+                    actor.send(peer, request, ctx);
                 }
             }
             // Dropping the request fails it.
@@ -159,45 +165,43 @@ impl PeerActor {
         }));
     }
 
-    fn on_closed(&self, connection: &PeerConnection) {
+    fn on_closed(&self, peer: &Verified) {
         // The connection of a lane also closes when a commit takes long.
         if self.lane.is_some() {
             return;
         }
         self.handles.contacts.update(|liveness, now_ms| {
             liveness.on_connection(now_ms, self.node, false);
-            if let Some(incarnation) = incarnation_of(connection) {
-                liveness.on_session_closed(self.node, incarnation);
-            }
+            liveness.on_session_closed(self.node, peer.incarnation);
         });
     }
 
     fn on_connected(
         &mut self,
         address: Address,
-        connection: PeerConnection,
+        peer: Verified,
         ctx: &mut Context<Self>,
-    ) -> Rc<PeerConnection> {
+    ) -> Rc<Verified> {
         if self.outage.take().is_some() {
             let voter = format!("{}@{address}", self.node);
             tracing::info!(%voter, "a controller is reachable again");
         }
-        let (node, incarnation) = (self.node, incarnation_of(&connection));
+        let (node, incarnation) = (self.node, peer.incarnation);
         self.handles.contacts.update(|it, now_ms| it.on_handshake(now_ms, node, incarnation));
-        let connection = Rc::new(connection);
-        let watched = Rc::clone(&connection);
-        let closed = async move { watched.closed().await }.into_actor(self);
+        let peer = Rc::new(peer);
+        let watched = Rc::clone(&peer);
+        let closed = async move { watched.connection.closed().await }.into_actor(self);
         // Reconnecting at once shows whether the process has died.
         let watcher = ctx.spawn(closed.map(|(), actor, ctx| {
-            if let Some(link) = actor.link.take_if(|link| link.connection.is_closed()) {
-                actor.on_closed(&link.connection);
+            if let Some(link) = actor.link.take_if(|link| link.peer.connection.is_closed()) {
+                actor.on_closed(&link.peer);
                 if actor.lane.is_none() {
                     actor.connect(None, ctx);
                 }
             }
         }));
-        self.link = Some(Link { address, connection: Rc::clone(&connection), watcher });
-        connection
+        self.link = Some(Link { address, peer: Rc::clone(&peer), watcher });
+        peer
     }
 
     fn on_failed(&mut self, address: &Address, error: ConnectError) {
@@ -230,14 +234,13 @@ impl PeerActor {
         self.outage = Some(Outage { since_ms, trouble, is_warning });
     }
 
-    fn send(&self, connection: Rc<PeerConnection>, request: PeerRequest, ctx: &mut Context<Self>) {
+    fn send(&self, peer: Rc<Verified>, request: PeerRequest, ctx: &mut Context<Self>) {
         let (node, contacts) = (self.node, Arc::clone(&self.handles.contacts));
         let (envelope, reply) = (self.handles.identity.envelope(request.data), request.reply);
         let call = async move {
-            let result = match connection.call(&envelope).await {
+            let result = match peer.connection.call(&envelope).await {
                 Ok(response) if response.error_code == 0 => {
-                    let incarnation = incarnation_of(&connection);
-                    contacts.update(|it, now_ms| it.on_response(now_ms, node, incarnation));
+                    contacts.update(|it, now_ms| it.on_response(now_ms, node, peer.incarnation));
                     Ok(response.response_data.unwrap_or_default())
                 }
                 Ok(response) => {
@@ -254,36 +257,30 @@ impl PeerActor {
     }
 }
 
-fn incarnation_of(connection: &PeerConnection) -> Option<Uuid> {
-    connection.peer.as_ref().map(|peer| peer.incarnation_id)
-}
-
 /// Connects to `address` and verifies that `node` responds there.
 pub(super) async fn open(
     handles: PeerHandles,
     node: BrokerId,
     address: Address,
-) -> Result<PeerConnection, ConnectError> {
+) -> Result<Verified, ConnectError> {
     let own = &handles.identity;
     let connection = PeerConnection::open(&*handles.transport, &address).await?;
     // The handshake goes to a wrong node too, so that it can log the mistake.
     let code = connection.call(&own.handshake()).await?.error_code;
     let trouble = match (ResponseError::try_from_code(code), &connection.peer) {
-        (Some(ResponseError::InconsistentClusterId), _) => Some(OTHER_CLUSTER.to_owned()),
-        (Some(ResponseError::ClusterAuthorizationFailed), _) => Some(DENIED.to_owned()),
-        (Some(RESTORE_MISMATCH), _) => Some(OTHER_RESTORE.to_owned()),
-        (Some(DUPLICATE), _) => Some("it has the same node.id as this node".to_owned()),
-        (Some(ITSELF), _) => Some(wrong_node("this node itself")),
+        (Some(ResponseError::InconsistentClusterId), _) => OTHER_CLUSTER.to_owned(),
+        (Some(ResponseError::ClusterAuthorizationFailed), _) => DENIED.to_owned(),
+        (Some(RESTORE_MISMATCH), _) => OTHER_RESTORE.to_owned(),
+        (Some(DUPLICATE), _) => "it has the same node.id as this node".to_owned(),
+        (Some(ITSELF), _) => wrong_node("this node itself"),
         (Some(ResponseError::NotController), _) => return Err(ConnectError::NotReady),
-        (_, Some(peer)) => peer.mismatch(&own.cluster_id, node),
-        // An earlier release does not tell its id, but it does reject a request signed with it.
-        (_, None) => {
-            let challenge = NodeIdentity { node_id: node, ..own.clone() }.handshake();
-            let code = connection.call(&challenge).await?.error_code;
-            (code != DUPLICATE.code()).then(|| wrong_node("another node"))
-        }
+        (_, None) => wrong_node("another program"),
+        (_, Some(peer)) => match peer.mismatch(&own.cluster_id, node) {
+            Some(trouble) => trouble,
+            None => return Ok(Verified { incarnation: peer.incarnation_id, connection }),
+        },
     };
-    trouble.map_or(Ok(connection), |trouble| Err(ConnectError::WrongNode(trouble)))
+    Err(ConnectError::WrongNode(trouble))
 }
 
 impl Actor for PeerActor {
@@ -299,8 +296,8 @@ impl Handler<PeerRequest> for PeerActor {
         }
         let address = self.handles.directory.address_of(self.node);
         let link = self.link.as_ref().filter(|link| Some(&link.address) == address.as_ref());
-        match link.filter(|link| !link.connection.is_closed()) {
-            Some(link) => self.send(Rc::clone(&link.connection), request, ctx),
+        match link.filter(|link| !link.peer.connection.is_closed()) {
+            Some(link) => self.send(Rc::clone(&link.peer), request, ctx),
             None => self.connect(Some(request), ctx),
         }
     }

@@ -1,5 +1,5 @@
-//! The messages between nodes, outside the quorum's own. They must stay compatible with earlier
-//! releases, which skip unknown tagged fields.
+//! The messages between nodes, outside the quorum's own. They must stay compatible with the
+//! previous release, which skips unknown tagged fields.
 //!
 //! ```text
 //! Envelope     principal: cluster id · client host address: sender · data
@@ -88,7 +88,7 @@ impl NodeIdentity {
         out.into()
     }
 
-    /// The other end of `connection`; `None` if that is an earlier release.
+    /// The other end of `connection`; `None` if that has no cluster yet, or is no node.
     pub(super) fn of(connection: &Connection) -> Option<Self> {
         let mut fields: Reader<'_> = Reader::new(connection.tagged_field(IDENTITY_TAG)?);
         Some(Self {
@@ -303,7 +303,7 @@ mod tests {
     }
 
     #[test]
-    fn the_first_release_has_the_same_bytes() {
+    fn the_previous_release_has_the_same_bytes() {
         assert_eq!(*Poll { intent: PollIntent::Vote, response: None }.encode(), [0x40, 1, 0, 1, 0]);
         let encode = |is_formed, candidacy| {
             let introduction = Introduction { cluster_id: "c".to_owned(), is_formed, candidacy };

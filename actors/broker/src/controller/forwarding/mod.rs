@@ -1,5 +1,4 @@
-//! Forwards commands to the active controller, which decides for all nodes from metadata level 9
-//! on.
+//! Forwards commands to the active controller, which decides for all nodes.
 //!
 //! A node has two lanes: one for its own commands, and one for those of its clients. Each has its
 //! own connection and one batch in flight, so a backlog of clients delays neither the node's ISR

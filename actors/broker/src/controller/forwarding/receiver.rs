@@ -123,6 +123,7 @@ impl ControllerActor {
         if !self.may_decide(sender, &request) {
             return;
         }
+        self.raise_level_to_floor(ctx);
         let receipt = self.pipeline.tip().receipt(sender.node_id, request.batch);
         let receipt = receipt.filter(|_| !Bug::UnansweredProposalRepeated.is_planted());
         let (responses, records) = match receipt {

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use actix::prelude::*;
-use ottla_metadata::{MetadataImage, MetadataLevel, bootstrap_scram};
+use ottla_metadata::{MetadataImage, bootstrap_scram};
 use ottla_runtime::{new_id, sleep};
 use ottla_wire::base::Bug;
 use uuid::Uuid;
@@ -69,7 +69,6 @@ impl ControllerActor {
         let follows_others = !command.is_from_client() && self.lanes.has_own_commands();
         self.cluster.is_some()
             && (follows_others || self.quorum_leader() != Some(self.context.origin.broker))
-            && self.newest().metadata_level() >= MetadataLevel::FORWARDING
     }
 
     pub(in crate::controller) fn forward(

@@ -8,7 +8,7 @@ use kafka_protocol::messages::create_topics_request::CreatableTopic;
 use kafka_protocol::messages::{CreateTopicsRequest, CreateTopicsResponse};
 use kafka_protocol::protocol::StrBytes;
 use ottla_log::storage::RealDisk;
-use ottla_metadata::{ApiError, IsrChange, MetadataLevel, ResourceAlteration, read_incremental};
+use ottla_metadata::{ApiError, IsrChange, ResourceAlteration, read_incremental};
 use ottla_wire::base::{BrokerId, LeaderEpoch};
 use tempfile::TempDir;
 use uuid::Uuid;
@@ -34,7 +34,6 @@ impl Pair {
         let controller = start_in_cluster("1", &address, &dirs[0]).await;
         let broker =
             start_in_cluster_on(Arc::new(RealDisk), settings, "2", &address, &dirs[1]).await;
-        assert!(broker.node().image.load().metadata_level() >= MetadataLevel::FORWARDING);
         Self { controller, broker, _dirs: dirs }
     }
 

@@ -29,7 +29,7 @@ impl Page<'_> {
         )?;
         self.gauge(
             "ottla_log_cleaner_running",
-            "0 if the cleaner is disabled, or waits for the metadata level.",
+            "0 if the cleaner is disabled.",
             i64::from(!broker.is_cleaner_paused),
         )?;
         self.backlog(&broker.cleaner)?;

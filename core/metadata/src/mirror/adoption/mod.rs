@@ -19,8 +19,8 @@ use super::changes::{invalid, with_headroom};
 use super::{AbortedTransaction, MirrorState, MirroredTopic, TopicState};
 use crate::assignment::new_partition;
 use crate::{
-    ApiError, ConfigRecord, DecisionContext, MetadataImage, MetadataLevel, MetadataRecord,
-    PartitionRecord, ResourceType, TieredRange, TopicImage, TopicRecord, raise_leader_epoch,
+    ApiError, ConfigRecord, DecisionContext, MetadataImage, MetadataRecord, PartitionRecord,
+    ResourceType, TieredRange, TopicImage, TopicRecord, raise_leader_epoch,
 };
 
 /// How the reason of a stopped topic begins during its adoption.
@@ -87,7 +87,6 @@ impl MetadataImage {
 
     /// Checks that a mirror can adopt the topic with this id.
     pub fn check_adoptable(&self, id: TopicId) -> Result<(), ApiError> {
-        self.require_level(MetadataLevel::BUCKET_OWNER, "adoptions of topics")?;
         match self.mirrored_topic(id) {
             Some(it) if it.backup.is_some() => Err(invalid("it is being recovered")),
             Some(it) => Err(invalid(format!("it belongs to mirror {}: delete that", it.mirror))),
