@@ -2,19 +2,18 @@
 
 use actix::{Context, Handler, Message};
 use ottla_wire::base::TopicPartition;
-use ottla_wire::record::BatchBuilder;
 use tokio::sync::oneshot;
 
 use super::handle::{ResultSink, Waiter};
 use super::{Delivery, Producer, ProducerActor};
-use crate::machine::accumulator::{Outputs, ProduceError};
+use crate::machine::accumulator::{EncodedBatch, Outputs, ProduceError};
 
 /// Sent by a `Producer` handle: send these records together. The reply goes to the waiter.
 #[derive(Message)]
 #[rtype(result = "()")]
 struct SendBatch {
     partition: TopicPartition,
-    batch: BatchBuilder,
+    batch: EncodedBatch,
     waiter: Waiter,
 }
 
@@ -25,9 +24,11 @@ impl Producer {
     pub async fn send_batch(
         &self,
         partition: TopicPartition,
-        batch: BatchBuilder,
+        batch: impl Into<EncodedBatch>,
     ) -> Result<Delivery, ProduceError> {
-        let permit = self.reserve(batch.size_in_bytes(), batch.size_in_bytes()).await?;
+        let batch = batch.into();
+        let size = batch.records.size_in_bytes();
+        let permit = self.reserve(size, size).await?;
         let (reply, result) = oneshot::channel();
         let waiter = Waiter::new(ResultSink::Future(reply), permit);
         self.tell(SendBatch { partition, batch, waiter });

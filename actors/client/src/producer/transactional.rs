@@ -5,13 +5,12 @@ use std::fmt;
 use std::time::Duration;
 
 use ottla_wire::base::TopicPartition;
-use ottla_wire::record::BatchBuilder;
 use tokio::sync::oneshot;
 
 use super::transactions::{Command, Transact};
-use super::{Acks, Delivery, Producer, ProducerConfig};
+use super::{Acks, Delivery, Producer, ProducerConfig, Rejections};
 use crate::ClientError;
-use crate::machine::accumulator::{NewRecord, ProduceError, RecordMetadata};
+use crate::machine::accumulator::{EncodedBatch, NewRecord, ProduceError, RecordMetadata};
 use crate::machine::transactor::{
     GroupOffsets, TransactionCause, TransactionConfig, TransactionError,
 };
@@ -104,10 +103,23 @@ impl TransactionalProducer {
     pub async fn send_batch(
         &self,
         partition: TopicPartition,
-        batch: BatchBuilder,
+        batch: impl Into<EncodedBatch>,
     ) -> Result<Delivery, TransactionError> {
         self.check_open()?;
         self.producer.send_batch(partition, batch).await.map_err(|error| self.fail(error))
+    }
+
+    /// The broker's reasons for rejected records.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn rejections(&self) -> &Rejections {
+        self.producer.rejections()
+    }
+
+    /// Bumps the epoch between two transactions, so that the coordinator does not expire the id.
+    #[doc(hidden)]
+    pub async fn renew(&mut self) -> Result<(), TransactionError> {
+        self.call(Command::Renew).await
     }
 
     /// Sends all records enqueued so far and waits for their results.

@@ -35,6 +35,7 @@ pub(super) struct Transact {
 
 pub(super) enum Command {
     AwaitReady,
+    Renew,
     SendOffsets(GroupOffsets),
     Commit,
     AwaitCommit,
@@ -124,6 +125,10 @@ impl Handler<Transact> for ProducerActor {
         let machine = &mut transactions.machine;
         let goal = match command {
             Command::AwaitReady => Goal::Ready,
+            Command::Renew => {
+                machine.renew();
+                Goal::Ready
+            }
             Command::AwaitCommit => Goal::Committed,
             Command::SendOffsets(offsets) => {
                 machine.on_offsets(offsets);

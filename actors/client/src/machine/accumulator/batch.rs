@@ -2,9 +2,9 @@
 
 use bytes::Bytes;
 use kafka_protocol::error::ResponseError;
-use ottla_wire::record::{BatchBuilder, BatchIter, Record, RecordIter};
+use ottla_wire::record::{BatchBuilder, BatchIter, Compression, Record, RecordIter};
 
-use super::{AccumulatorConfig, NewRecord, Sequence, WholeBatch};
+use super::{AccumulatorConfig, EncodedBatch, NewRecord, Sequence, WholeBatch};
 
 /// Who waits for a record, or for the records from it up to those of the next waiter.
 pub(super) struct Awaited<W> {
@@ -22,6 +22,8 @@ pub(super) struct Batch<W> {
     key: (u64, usize),
     pub(super) created_ms: u64,
     builder: BatchBuilder,
+    /// The codec that an encoded batch has chosen for itself.
+    compression: Option<Compression>,
     /// The encoded batch from the last send attempt, and the producer sequence that it was encoded
     /// with. `builder` is empty once this is set.
     encoded: Option<(Bytes, Option<Sequence>)>,
@@ -48,6 +50,7 @@ impl<W> Batch<W> {
             key: (number, 0),
             created_ms,
             builder: BatchBuilder::new(),
+            compression: None,
             encoded: None,
             waiters: Vec::new(),
             count: 0,
@@ -89,9 +92,12 @@ impl<W> Batch<W> {
         self.push(record, timestamp);
     }
 
-    /// Whether an encoded batch of `size` bytes may join this one, which saves a request.
-    pub(super) fn has_room_for(&self, size: usize, batch_size: usize) -> bool {
-        self.attempts == 0 && !self.is_conditional && self.size() + size <= batch_size
+    /// Whether an encoded batch may join this one, which saves a request.
+    pub(super) fn has_room_for(&self, other: &EncodedBatch, batch_size: usize) -> bool {
+        self.attempts == 0
+            && !self.is_conditional
+            && self.compression == other.compression
+            && self.size() + other.records.size_in_bytes() <= batch_size
     }
 
     /// Adds a conditional or encoded batch, and closes this one.
@@ -110,8 +116,10 @@ impl<W> Batch<W> {
                 rest.iter().for_each(|it| self.push(it, it.timestamp.unwrap_or(now_ms)));
                 self.is_conditional = true;
             }
-            WholeBatch::Encoded(batch) if self.count == 0 => self.builder = *batch,
-            WholeBatch::Encoded(batch) => self.builder.append(&batch),
+            WholeBatch::Encoded(batch) if self.count == 0 => {
+                (self.builder, self.compression) = (batch.records, batch.compression);
+            }
+            WholeBatch::Encoded(batch) => self.builder.append(&batch.records),
         }
         self.count = self.builder.len();
         self.is_open = false;
@@ -143,7 +151,7 @@ impl<W> Batch<W> {
         if let Some(level) = config.compression_level {
             builder = builder.compression_level(level);
         }
-        let bytes = builder.into_bytes(config.compression);
+        let bytes = builder.into_bytes(self.compression.unwrap_or(config.compression));
         self.encoded = Some((bytes.clone(), self.sequence));
         bytes
     }
@@ -165,6 +173,7 @@ impl<W> Batch<W> {
             key: (self.key.0, self.key.1 + skipped),
             created_ms: self.created_ms,
             builder: builder_of(records),
+            compression: self.compression,
             encoded: None,
             waiters,
             count: records.len(),

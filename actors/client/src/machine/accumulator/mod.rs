@@ -35,7 +35,7 @@ pub use error::ProduceError;
 use ottla_wire::base::{
     BrokerId, HashMap, Offset, ProducerEpoch, ProducerId, Tick, TopicName, TopicPartition,
 };
-use ottla_wire::record::{BatchBuilder, Header};
+use ottla_wire::record::{BatchBuilder, Compression, Header};
 use queue::Queue;
 pub(crate) use responses::PartitionResponse;
 pub use sequence::Sequence;
@@ -86,6 +86,21 @@ impl NewRecord {
         let headers = self.headers.iter();
         let headers = headers.map(|h| h.key.len() + length(&h.value) + 10).sum::<usize>();
         OVERHEAD + length(&self.key) + length(&self.value) + headers
+    }
+}
+
+/// Records that the caller has encoded.
+#[derive(Debug)]
+pub struct EncodedBatch {
+    /// The records, not compressed yet.
+    pub records: BatchBuilder,
+    /// Replaces the producer's `compression.type`.
+    pub compression: Option<Compression>,
+}
+
+impl From<BatchBuilder> for EncodedBatch {
+    fn from(records: BatchBuilder) -> Self {
+        Self { records, compression: None }
     }
 }
 
@@ -164,7 +179,7 @@ enum WholeBatch {
     /// The records after the first of a conditional batch.
     Conditional(Vec<NewRecord>),
     /// A batch that the caller encoded. The accompanying record only names the partition.
-    Encoded(Box<BatchBuilder>),
+    Encoded(Box<EncodedBatch>),
 }
 
 /// The records that wait for one topic, in order.
@@ -286,7 +301,7 @@ impl<W> Accumulator<W> {
         now: Tick,
         metadata: &Metadata,
         to: &TopicPartition,
-        batch: BatchBuilder,
+        batch: EncodedBatch,
         waiter: W,
         out: &mut Outputs<W>,
     ) {
@@ -307,7 +322,7 @@ impl<W> Accumulator<W> {
         let rest = match &waiting.whole {
             None => 0,
             Some(WholeBatch::Conditional(rest)) => rest.iter().map(NewRecord::weight).sum(),
-            Some(WholeBatch::Encoded(batch)) => batch.size_in_bytes(),
+            Some(WholeBatch::Encoded(batch)) => batch.records.size_in_bytes(),
         };
         let (size, limit) = (waiting.record.weight() + rest, self.config.max_request_size);
         if size > limit {
@@ -483,9 +498,9 @@ impl<W> Accumulator<W> {
         let limit = self.config.batch_size;
         let joined = match &waiting.whole {
             // An empty batch must fail alone.
-            Some(WholeBatch::Encoded(batch)) if !batch.is_empty() => {
+            Some(WholeBatch::Encoded(batch)) if !batch.records.is_empty() => {
                 let limit = limit.min(self.config.max_request_size / 2);
-                queue.newest().is_some_and(|it| it.has_room_for(batch.size_in_bytes(), limit))
+                queue.newest().is_some_and(|it| it.has_room_for(batch, limit))
             }
             _ => queue.open_for(weight, limit),
         };

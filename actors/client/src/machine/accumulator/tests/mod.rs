@@ -508,7 +508,7 @@ fn waiting_encoded_batches_share_a_request_and_split_only_between_callers() {
     for (waiter, count) in [(1, 1), (2, 5), (3, 2)] {
         let mut batch = BatchBuilder::new();
         (0..count).for_each(|_| _ = batch.push(count, None, Some(b"v"), &[("h", None)]));
-        let to = TopicPartition::new("t", 0);
+        let (to, batch) = (TopicPartition::new("t", 0), batch.into());
         bench.machine.on_batch(bench.now, &bench.metadata, &to, batch, waiter, &mut bench.out);
     }
     let outputs = bench.poll();
