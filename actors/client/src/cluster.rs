@@ -254,6 +254,10 @@ impl Cluster {
         let broker = match route {
             Route::Any => return self.any().await,
             Route::Broker(broker) => *broker,
+            // The node in this process serves the reads, so it must have seen the writes.
+            Route::Controller if self.config.transport.local_node().is_some() => {
+                return self.any().await;
+            }
             Route::Controller => self.controller().await?,
             Route::Leader(partition) => self.leader(partition).await?,
             Route::Coordinator(group) => self.coordinator(group).await?,
