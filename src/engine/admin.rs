@@ -1,34 +1,21 @@
-//! Administers topics and settings. Changes are requests to this node, and reads use its metadata.
+//! Administers topics and settings. Changes are calls of the admin client, and reads use this
+//! node's metadata.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use kafka_protocol::messages::create_partitions_request::CreatePartitionsTopic;
-use kafka_protocol::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig};
-use kafka_protocol::messages::delete_topics_request::DeleteTopicState;
-use kafka_protocol::messages::incremental_alter_configs_request::{
-    AlterConfigsResource, AlterableConfig,
-};
-use kafka_protocol::messages::{
-    CreatePartitionsRequest, CreateTopicsRequest, DeleteTopicsRequest,
-    IncrementalAlterConfigsRequest,
-};
 use ottla_broker::controller::topic_settings;
-use ottla_client::Route;
+use ottla_client::admin::{self, ConfigChange, Refusal, ResourceKind};
 use ottla_log::partition::PartitionError;
+use ottla_metadata::ConfigResource;
 use ottla_metadata::acl::{Operation, Resource};
-use ottla_metadata::{ConfigResource, ResourceType};
-use ottla_wire::codec::text;
 
 use super::EngineError;
 use super::shared::Shared;
 
-/// Kafka's codes for operations on a setting.
-const SET: i8 = 0;
-const DELETE: i8 = 1;
-
 /// Administers an engine's topics and settings. Each change returns once it has taken effect: a
-/// created topic can be appended to at once.
+/// created topic can be appended to at once. [`Client::admin`](crate::client::Client::admin) has
+/// the rest of Kafka's administration.
 ///
 /// ```
 /// # use ottla::{Engine, ErrorCode, NewTopic};
@@ -69,38 +56,33 @@ pub struct Admin(Arc<Shared>);
 /// # }
 /// ```
 #[derive(Clone, Debug)]
-pub struct NewTopic {
-    name: String,
-    partitions: i32,
-    replication_factor: i16,
-    configs: Vec<(String, String)>,
-}
+pub struct NewTopic(admin::NewTopic);
 
 impl NewTopic {
     /// Describes a topic with `num.partitions` partitions and `default.replication.factor`.
     #[must_use]
     pub fn new(name: impl Into<String>) -> Self {
-        Self { name: name.into(), partitions: -1, replication_factor: -1, configs: Vec::new() }
+        Self(admin::NewTopic::new(&name.into(), -1))
     }
 
     /// Sets the number of partitions.
     #[must_use]
     pub fn partitions(mut self, count: i32) -> Self {
-        self.partitions = count;
+        self.0.partitions = count;
         self
     }
 
     /// Sets the number of replicas of each partition, which may not exceed that of the brokers.
     #[must_use]
     pub fn replication_factor(mut self, count: i16) -> Self {
-        self.replication_factor = count;
+        self.0.replication_factor = count;
         self
     }
 
     /// Adds a topic-level setting.
     #[must_use]
     pub fn config(mut self, key: impl Into<String>, value: impl ToString) -> Self {
-        self.configs.push((key.into(), value.to_string()));
+        self.0.configs.insert(key.into(), value.to_string());
         self
     }
 }
@@ -120,19 +102,9 @@ impl Admin {
     /// Fails if the topic exists, its name or a setting is invalid, or the controller is
     /// unavailable.
     pub async fn create_topic(&self, topic: NewTopic) -> Result<(), EngineError> {
-        self.0.check_topic_or_cluster(Operation::Create, &topic.name)?;
-        let config = |(key, value): &(String, String)| {
-            CreatableTopicConfig::default().with_name(text(key)).with_value(Some(text(value)))
-        };
-        let requested = CreatableTopic::default()
-            .with_name(text(&topic.name).into())
-            .with_num_partitions(topic.partitions)
-            .with_replication_factor(topic.replication_factor)
-            .with_configs(topic.configs.iter().map(config).collect());
-        let request = CreateTopicsRequest::default().with_topics(vec![requested]);
-        let response = self.0.ask(Route::Any, request).await?;
-        let result = response.topics.first().ok_or_else(EngineError::unexpected)?;
-        EngineError::check(result.error_code, result.error_message.as_deref())
+        self.0.check_topic_or_cluster(Operation::Create, &topic.0.name)?;
+        let create = |it: admin::Admin| async move { it.create_topics(&[topic.0], false).await };
+        only_result(self.0.at_controller(create).await?)
     }
 
     /// Deletes a topic and all its data.
@@ -142,11 +114,8 @@ impl Admin {
     /// unavailable.
     pub async fn delete_topic(&self, name: &str) -> Result<(), EngineError> {
         self.0.check_topic_or_cluster(Operation::Delete, name)?;
-        let requested = DeleteTopicState::default().with_name(Some(text(name).into()));
-        let request = DeleteTopicsRequest::default().with_topics(vec![requested]);
-        let response = self.0.ask(Route::Any, request).await?;
-        let result = response.responses.first().ok_or_else(EngineError::unexpected)?;
-        EngineError::check(result.error_code, result.error_message.as_deref())
+        let delete = |it: admin::Admin| async move { it.delete_topics(&[name]).await };
+        only_result(self.0.at_controller(delete).await?)
     }
 
     /// Increases a topic's partition count to `total`.
@@ -156,14 +125,8 @@ impl Admin {
     /// unavailable.
     pub async fn add_partitions(&self, name: &str, total: i32) -> Result<(), EngineError> {
         self.0.check(Operation::Alter, Resource::topic(name))?;
-        let requested = CreatePartitionsTopic::default()
-            .with_name(text(name).into())
-            .with_count(total)
-            .with_assignments(None);
-        let request = CreatePartitionsRequest::default().with_topics(vec![requested]);
-        let response = self.0.ask(Route::Any, request).await?;
-        let result = response.results.first().ok_or_else(EngineError::unexpected)?;
-        EngineError::check(result.error_code, result.error_message.as_deref())
+        let add = |it: admin::Admin| async move { it.create_partitions(&[(name, total)]).await };
+        only_result(self.0.at_controller(add).await?)
     }
 
     /// Changes a topic's settings. A value of `None` reverts a setting to the broker's default.
@@ -175,7 +138,8 @@ impl Admin {
         name: &str,
         settings: impl IntoIterator<Item = (&str, Option<&str>)>,
     ) -> Result<(), EngineError> {
-        self.alter(ResourceType::Topic, name.to_owned(), settings).await
+        self.0.check(Operation::AlterConfigs, Resource::topic(name))?;
+        self.alter(ResourceKind::Topic, name, changes(settings)).await
     }
 
     /// Changes the broker's settings at run time. A value of `None` reverts a setting to its value
@@ -189,35 +153,18 @@ impl Admin {
         settings: impl IntoIterator<Item = (&str, Option<&str>)>,
     ) -> Result<(), EngineError> {
         let id = self.0.node()?.broker_id.to_string();
-        self.alter(ResourceType::Broker, id, settings).await
+        self.0.check(Operation::AlterConfigs, Resource::CLUSTER)?;
+        self.alter(ResourceKind::Broker, &id, changes(settings)).await
     }
 
     async fn alter(
         &self,
-        kind: ResourceType,
-        name: String,
-        settings: impl IntoIterator<Item = (&str, Option<&str>)>,
+        kind: ResourceKind,
+        name: &str,
+        changes: Vec<ConfigChange>,
     ) -> Result<(), EngineError> {
-        let kind = kind.code();
-        self.0.check(Operation::AlterConfigs, Resource::of_settings(kind, &name))?;
-        let mut configs: Vec<AlterableConfig> = Vec::new();
-        for (key, value) in settings {
-            // A request may name a key only once. Here the last value counts.
-            configs.retain(|earlier| earlier.name.as_str() != key);
-            let config = AlterableConfig::default()
-                .with_name(text(key))
-                .with_config_operation(if value.is_some() { SET } else { DELETE })
-                .with_value(value.map(text));
-            configs.push(config);
-        }
-        let resource = AlterConfigsResource::default()
-            .with_resource_type(kind)
-            .with_resource_name(text(&name))
-            .with_configs(configs);
-        let request = IncrementalAlterConfigsRequest::default().with_resources(vec![resource]);
-        let response = self.0.ask(Route::Any, request).await?;
-        let result = response.responses.first().ok_or_else(EngineError::unexpected)?;
-        EngineError::check(result.error_code, result.error_message.as_deref())
+        let alter = |it: admin::Admin| async move { it.alter_configs(kind, name, &changes).await };
+        self.0.at_controller(alter).await?.map_err(EngineError::refused)
     }
 
     /// Returns a topic's effective settings, under Kafka's names.
@@ -263,4 +210,20 @@ impl Admin {
         let is_visible = |name: &&str| self.0.may(Operation::Describe, Resource::topic(name));
         Ok(names.filter(own).filter(is_visible).map(str::to_owned).collect())
     }
+}
+
+/// The result of a request about one topic.
+fn only_result(mut results: Vec<(String, Result<(), Refusal>)>) -> Result<(), EngineError> {
+    results.pop().ok_or_else(EngineError::unexpected)?.1.map_err(EngineError::refused)
+}
+
+/// A request may name a key only once, so the last value counts.
+fn changes<'a, 'b>(
+    settings: impl IntoIterator<Item = (&'a str, Option<&'b str>)>,
+) -> Vec<ConfigChange> {
+    let change = |(key, value): (&str, Option<&str>)| match value {
+        Some(value) => ConfigChange::Set(key.to_owned(), value.to_owned()),
+        None => ConfigChange::Delete(key.to_owned()),
+    };
+    BTreeMap::from_iter(settings).into_iter().map(change).collect()
 }

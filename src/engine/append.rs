@@ -196,20 +196,14 @@ async fn append(
 }
 
 /// The error for a rejected batch of `bytes`.
-pub(super) fn explained(
-    topic: &Topic,
-    index: i32,
-    bytes: usize,
-    mut rejected: AppendRejected,
-) -> EngineError {
+fn explained(topic: &Topic, index: i32, bytes: usize, mut rejected: AppendRejected) -> EngineError {
     rejected.message = rejected.message.or_else(|| explain(topic, index, bytes, rejected.code));
     stopped_or(topic, rejected.into())
 }
 
-pub(super) fn appended(topic: &Topic, index: i32, info: &AppendInfo) -> Appended {
+fn appended(topic: &Topic, index: i32, info: &AppendInfo) -> Appended {
     // For a duplicate, the leader reports the batch's timestamp regardless of its type.
-    let is_append_time = !info.duplicate
-        || setting(topic, "message.timestamp.type").is_some_and(|it| it == "LogAppendTime");
+    let is_append_time = !info.duplicate || uses_append_time(topic);
     Appended {
         partition: index,
         first_offset: info.first_offset,
@@ -272,7 +266,12 @@ async fn send(
 }
 
 /// Builds a detailed message for an error that has only a code on the wire.
-fn explain(topic: &Topic, index: i32, bytes: usize, code: ResponseError) -> Option<String> {
+pub(super) fn explain(
+    topic: &Topic,
+    index: i32,
+    bytes: usize,
+    code: ResponseError,
+) -> Option<String> {
     let name = topic.name();
     match code {
         ResponseError::MessageTooLarge => {
@@ -287,6 +286,11 @@ fn explain(topic: &Topic, index: i32, bytes: usize, code: ResponseError) -> Opti
         }
         _ => None,
     }
+}
+
+/// Whether the broker stamps the topic's records.
+pub(super) fn uses_append_time(topic: &Topic) -> bool {
+    setting(topic, "message.timestamp.type").is_some_and(|it| it == "LogAppendTime")
 }
 
 /// The effective value of one of the topic's settings.

@@ -2,11 +2,12 @@
 
 use bytes::Bytes;
 use kafka_protocol::error::ResponseError;
+use ottla_client::machine::accumulator::EncodedBatch;
 use ottla_runtime::{Clock, now};
 use ottla_wire::base::Offset;
 use ottla_wire::record::{
     BatchBuilder, BatchIter, BuiltBatch, Compression, Header, MAX_DECOMPRESSED_BYTES, RecordIter,
-    Records,
+    Records, verify_crc,
 };
 
 use super::EngineError;
@@ -196,31 +197,71 @@ impl Batch {
         keys
     }
 
-    /// Encodes the batch for an engine that uses `clock`. If that is not the system clock,
-    /// automatic timestamps are taken from it.
+    /// Encodes the batch for an engine that uses `clock`.
     pub(super) fn into_records(self, clock: &Clock) -> Result<Records, EngineError> {
-        if self.has_late_record {
-            return Err(EngineError::Records {
-                code: ResponseError::InvalidRecord,
-                message: Some("a record was pushed to a sealed or encoded batch".to_owned()),
-                records: Vec::new(),
-            });
-        }
-        let moved = (self.auto_timestamps && clock.can_advance()).then(|| clock.now().wall_ms);
-        Ok(match self.content {
-            Content::Records(mut builder, codec) => {
-                if let Some(newest) = moved {
-                    builder.shift_timestamps(newest);
-                }
-                builder.finish(codec).into()
-            }
-            Content::Sealed(batch) => match moved {
-                Some(newest) => batch.with_max_timestamp(newest).into(),
-                None => batch.into(),
-            },
+        Ok(match self.into_content(clock)? {
+            Content::Records(builder, codec) => builder.finish(codec).into(),
+            Content::Sealed(batch) => batch.into(),
             Content::Encoded(bytes) => bytes.into(),
         })
     }
+
+    /// Like [`Self::into_records`], for a producer, which writes the batch's header itself.
+    pub(super) fn for_producer(self, clock: &Clock) -> Result<EncodedBatch, EngineError> {
+        let open = match self.into_content(clock)? {
+            Content::Records(builder, codec) => Some((builder, codec)),
+            Content::Sealed(batch) => reopen(&batch.to_bytes(), None),
+            Content::Encoded(bytes) => reopen(&bytes, None),
+        };
+        let (records, codec) =
+            open.ok_or_else(|| invalid("a transaction takes one valid record batch per append"))?;
+        Ok(EncodedBatch { records, compression: Some(codec) })
+    }
+
+    /// Takes the automatic timestamps from `clock`, if that is not the system clock.
+    fn into_content(self, clock: &Clock) -> Result<Content, EngineError> {
+        if self.has_late_record {
+            return Err(invalid("a record was pushed to a sealed or encoded batch"));
+        }
+        let moved = (self.auto_timestamps && clock.can_advance()).then(|| clock.now().wall_ms);
+        Ok(match (self.content, moved) {
+            (Content::Records(mut builder, codec), Some(newest)) => {
+                builder.shift_timestamps(newest);
+                Content::Records(builder, codec)
+            }
+            (Content::Sealed(batch), Some(newest)) => {
+                Content::Sealed(batch.with_max_timestamp(newest))
+            }
+            (content, _) => content,
+        })
+    }
+}
+
+fn invalid(message: &str) -> EngineError {
+    let (code, message) = (ResponseError::InvalidRecord, Some(message.to_owned()));
+    EngineError::Records { code, message, records: Vec::new() }
+}
+
+/// Puts the records of a finished batch back into a builder, and adds a header to the first.
+/// Returns `None` unless `bytes` is one valid batch of ordinary records.
+pub(super) fn reopen(
+    bytes: &Bytes,
+    mut added: Option<Header>,
+) -> Option<(BatchBuilder, Compression)> {
+    let batch = BatchIter::new(bytes).next()?.ok()?;
+    if batch.bytes.len() != bytes.len() || batch.header.is_control() || verify_crc(bytes).is_err() {
+        return None;
+    }
+    let mut builder = BatchBuilder::new();
+    for record in RecordIter::of_batch(bytes, &batch, MAX_DECOMPRESSED_BYTES).ok()? {
+        let mut record = record.ok()?;
+        record.headers.extend(added.take());
+        let timestamp = batch.header.base_timestamp.wrapping_add(record.timestamp_delta);
+        let headers = record.headers.iter().map(|it| (it.key.as_ref(), it.value.as_deref()));
+        let (key, value) = (record.key.as_deref(), record.value.as_deref());
+        builder.push_at(record.offset_delta, timestamp, key, value, headers);
+    }
+    Some((builder, batch.header.compression().ok()?))
 }
 
 impl Keys {

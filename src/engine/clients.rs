@@ -19,6 +19,9 @@ use super::{Engine, EngineError};
 /// How long a stopping engine waits for its clients and group members.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(5);
 
+/// How long a call of the handles waits for a coordinator, which may have to be elected first.
+pub(super) const COORDINATOR_TIMEOUT: Duration = Duration::from_secs(30);
+
 /// Shorter than Kafka's default, because most retries only ask this node again.
 const RETRY_BACKOFF: Duration = Duration::from_millis(10);
 
@@ -92,7 +95,8 @@ pub(super) struct Clients {
     all: Mutex<Vec<WeakClient>>,
     /// Closed last, because the others decode and validate records until they have finished.
     registry: OnceLock<Client>,
-    /// Set when the engine stops. Each group member holds a receiver until it has left.
+    /// Set when the engine stops. Each group member holds a receiver until it has left, and so
+    /// does the recovery of transactions.
     stopping: watch::Sender<bool>,
 }
 
@@ -133,11 +137,17 @@ impl Clients {
         self.registry.get_or_init(|| Client::from_config(self.internal_config()))
     }
 
-    fn open(&self, principal: Option<Principal>) -> Client {
+    /// The settings of a client with the ACLs and quotas of `principal`, if there is one.
+    pub(super) fn config_as(&self, principal: Option<Principal>) -> ClientConfig {
         let mut config = self.internal_config();
         if let Some(principal) = principal {
             config.transport = Arc::new(self.transport.acting_as(principal));
         }
+        config
+    }
+
+    fn open(&self, principal: Option<Principal>) -> Client {
+        let config = self.config_as(principal);
         let (client, mut all) = (Client::from_config(config), self.all.lock());
         // Pruning only when the list would grow takes amortized constant time.
         if all.len() == all.capacity() {

@@ -141,9 +141,9 @@ async fn join(group: &Group, session_ms: i32) {
         .with_rebalance_timeout_ms(session_ms)
         .with_protocol_type(text("consumer"))
         .with_protocols(vec![protocol]);
-    group.ensure_coordinator().await.expect("a coordinator");
+    group.await_coordinator().await.expect("a coordinator");
     let joined = loop {
-        let response = group.call_once(Request::Join(request.clone())).await.expect("asked");
+        let response = group.call_locally(Request::Join(request.clone())).await.expect("asked");
         let Response::Join(joined) = response else { panic!("expected a join response") };
         if joined.error_code == ResponseError::MemberIdRequired.code() {
             request.member_id = joined.member_id;
@@ -163,13 +163,13 @@ async fn join(group: &Group, session_ms: i32) {
         .with_protocol_type(joined.protocol_type)
         .with_protocol_name(joined.protocol_name)
         .with_assignments(vec![assignment]);
-    let synced = group.call_once(Request::Sync(request)).await.expect("asked");
+    let synced = group.call_locally(Request::Sync(request)).await.expect("asked");
     let Response::Sync(synced) = synced else { panic!("expected a sync response") };
     assert_eq!(synced.error_code, 0);
 }
 
 async fn state(group: &Group, id: &str) -> String {
-    let response = group.call_once(Request::Describe(id.into())).await.expect("asked");
+    let response = group.call_locally(Request::Describe(id.into())).await.expect("asked");
     let Response::Describe(described) = response else { panic!("expected a describe response") };
     described.group_state.to_string()
 }

@@ -278,6 +278,8 @@ fn calls_without_a_leader_end_at_their_timeout_or_with_the_engine() {
         let patient = nodes.engine(1).topic("t").partition(0);
         let hasty = patient.topic().clone().timeout(Duration::from_millis(200)).partition(0);
         patient.append(Batch::value("0")).await.unwrap();
+        let timed_out = nodes.engine(1).transaction().await.unwrap();
+        let stopped = nodes.engine(1).transaction().await.unwrap();
 
         // First the leader is silent, then there is none.
         nodes.cluster.cut(1, 3);
@@ -297,8 +299,13 @@ fn calls_without_a_leader_end_at_their_timeout_or_with_the_engine() {
         nodes.cluster.cut(1, 3);
         let append = actix::spawn(patient.append(Batch::value("2")));
         let read = actix::spawn(patient.read(Offset(0)));
+        let error = timed_out.append_to(&hasty, Batch::value("3")).await.unwrap_err();
+        assert_eq!(error.code(), ResponseError::RequestTimedOut, "{error}");
+        let write =
+            actix::spawn(async move { stopped.append_to(&patient, Batch::value("4")).await });
         hasty.latest().await.unwrap_err();
         nodes.cluster.kill(1).await;
+        assert_eq!(write.await.unwrap(), Err(EngineError::Stopped));
         assert_eq!(append.await.unwrap(), Err(EngineError::Stopped));
         assert_eq!(read.await.unwrap(), Err(EngineError::Stopped));
     });

@@ -1,41 +1,23 @@
-//! The consumer group handle and its committed offsets, implemented with messages to the
-//! coordinator, or with requests if it is on another broker.
+//! The consumer group handle: the admin client's calls for one group.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::time::Duration;
 
 use kafka_protocol::error::ResponseError;
-use kafka_protocol::messages::offset_commit_request::{
-    OffsetCommitRequestPartition, OffsetCommitRequestTopic,
-};
 use kafka_protocol::messages::offset_fetch_request::{
     OffsetFetchRequestGroup, OffsetFetchRequestTopics,
 };
-use kafka_protocol::messages::{GroupId, OffsetCommitRequest, OffsetCommitResponse};
-use kafka_protocol::protocol::StrBytes;
-use ottla_broker::changes::EMBEDDED;
-use ottla_client::IsolationLevel;
-use ottla_coordinator::group::{Caller, ClientLibrary, OFFSETS_TOPIC, Request, Response};
+use kafka_protocol::messages::{GroupId, OffsetFetchRequest, OffsetFetchResponse};
+use ottla_client::{Admin, IsolationLevel, Route};
 use ottla_log::partition::PartitionError;
-use ottla_metadata::acl::{Operation, Resource};
-use ottla_wire::base::Offset;
+use ottla_wire::base::{Offset, TopicPartition};
 use ottla_wire::codec::text;
-use tokio::sync::oneshot;
-use uuid::Uuid;
 
-use super::EngineError;
-use super::routing::Retry;
 use super::shared::Shared;
+use super::{EngineError, Topic};
 
-/// The API version that in-process group requests claim, which selects the coordinator's rules.
-const VERSION: i16 = 8;
-
-/// How long a call is retried while the coordinator is loading, outside a cluster.
-const LOAD_TIMEOUT: Duration = Duration::from_secs(2);
-
-/// How long a call waits for a coordinator in a cluster, where one may have to be elected first.
-pub(super) const COORDINATOR_TIMEOUT: Duration = Duration::from_secs(30);
+/// The last version of OffsetFetch that identifies topics by name.
+const FETCH_BY_NAME: i16 = 9;
 
 /// A handle to a consumer group, which may also have members over TCP.
 ///
@@ -112,50 +94,10 @@ impl Group {
         topic: &str,
         offsets: &BTreeMap<i32, Offset>,
     ) -> Result<(), EngineError> {
-        let response = self.send_commit(topic, offsets).await?;
-        let now_ms = self.shared.clock().monotonic_ms();
-        if self.shared.set_by_hand.should_log(now_ms) {
-            let to = offsets.iter().map(|(index, offset)| (topic.to_owned(), *index, offset.0));
-            self.shared.requester().set_offsets(&self.id, &to.collect::<Vec<_>>(), &response);
-        }
-        Ok(())
-    }
-
-    async fn send_commit(
-        &self,
-        topic: &str,
-        offsets: &BTreeMap<i32, Offset>,
-    ) -> Result<OffsetCommitResponse, EngineError> {
-        self.shared.check(Operation::Read, Resource::topic(topic))?;
-        let topic_id = {
-            let image = self.shared.node()?.image.load();
-            let found = image.topic(topic).ok_or(PartitionError::UnknownPartition)?;
-            if offsets.keys().any(|index| image.partition(topic, *index).is_none()) {
-                return Err(PartitionError::UnknownPartition.into());
-            }
-            found.id
-        };
-        let partition = |(index, offset): (&i32, &Offset)| {
-            OffsetCommitRequestPartition::default()
-                .with_partition_index(*index)
-                .with_committed_offset(offset.0)
-                .with_committed_leader_epoch(-1)
-                .with_committed_metadata(Some(StrBytes::default()))
-        };
-        let topic = OffsetCommitRequestTopic::default()
-            .with_name(text(topic).into())
-            .with_topic_id(topic_id)
-            .with_partitions(offsets.iter().map(partition).collect());
-        let request = OffsetCommitRequest::default()
-            .with_group_id(self.wire_id())
-            .with_generation_id_or_member_epoch(-1)
-            .with_topics(vec![topic]);
-        let Response::Commit(response) = self.call(&Request::Commit(request)).await? else {
-            return Err(EngineError::unexpected());
-        };
-        let mut answered = response.topics.iter().flat_map(|topic| &topic.partitions);
-        answered.try_for_each(|partition| EngineError::check(partition.error_code, None))?;
-        Ok(response)
+        let offsets = by_partition(&self.shared, topic, offsets)?;
+        let commit = |it: Admin| async move { it.alter_group_offsets(&self.id, &offsets).await };
+        let results = self.shared.at_coordinator(commit).await?;
+        results.into_iter().try_for_each(|(_, result)| result.map_err(EngineError::refused))
     }
 
     /// Returns the group's committed offsets for a topic. Partitions without one are omitted. If an
@@ -168,108 +110,38 @@ impl Group {
         &self,
         topic: &str,
     ) -> Result<BTreeMap<i32, CommittedOffset>, EngineError> {
-        let mut retry = Retry::new(COORDINATOR_TIMEOUT);
-        loop {
-            let result = self.stable_offsets(topic).await;
-            if !result.as_ref().is_err_and(is_unstable) || !retry.back_off().await {
-                return result;
-            }
+        let count = Topic::new(Arc::clone(&self.shared), topic).partition_count()?;
+        if count == 0 {
+            return Ok(BTreeMap::new());
         }
-    }
-
-    async fn stable_offsets(
-        &self,
-        topic: &str,
-    ) -> Result<BTreeMap<i32, CommittedOffset>, EngineError> {
-        self.shared.check(Operation::Describe, Resource::topic(topic))?;
-        let requested = {
-            let image = self.shared.node()?.image.load();
-            let Some(found) = image.topic(topic) else { return Ok(BTreeMap::new()) };
-            OffsetFetchRequestTopics::default()
-                .with_name(text(topic).into())
-                .with_topic_id(found.id)
-                .with_partition_indexes((0i32..).zip(&found.partitions).map(|(i, _)| i).collect())
-        };
+        let requested = OffsetFetchRequestTopics::default()
+            .with_name(text(topic).into())
+            .with_partition_indexes((0..count).collect());
         let group = OffsetFetchRequestGroup::default()
             .with_group_id(self.wire_id())
             .with_topics(Some(vec![requested]));
-        let request = Request::Fetch { group, stable: true };
-        let Response::Fetch(response) = self.call(&request).await? else {
-            return Err(EngineError::unexpected());
-        };
-        EngineError::check(response.error_code, None)?;
-        let mut committed = BTreeMap::new();
-        for partition in response.topics.into_iter().flat_map(|topic| topic.partitions) {
-            EngineError::check(partition.error_code, None)?;
-            if partition.committed_offset >= 0 {
-                let metadata = partition.metadata.map(|text| text.to_string()).unwrap_or_default();
-                let offset = Offset(partition.committed_offset);
-                committed.insert(partition.partition_index, CommittedOffset { offset, metadata });
-            }
-        }
-        Ok(committed)
-    }
-
-    /// Sends a request to the coordinator, retrying while it loads its partition of the offsets
-    /// topic or moves to another broker.
-    async fn call(&self, request: &Request) -> Result<Response, EngineError> {
-        self.check(request)?;
-        self.ensure_coordinator().await?;
-        let is_in_cluster = self.shared.router().is_some();
-        let mut retry = Retry::new(if is_in_cluster { COORDINATOR_TIMEOUT } else { LOAD_TIMEOUT });
-        loop {
-            let attempt = self.call_once(request.clone());
-            let response = match is_in_cluster {
-                false => attempt.await?,
-                true => match tokio::time::timeout_at(retry.deadline(), attempt).await {
-                    Ok(response) => response?,
-                    Err(_) => request.error_response(ResponseError::CoordinatorNotAvailable),
-                },
-            };
-            if !is_coordinator_missing(&response) || !retry.back_off().await {
-                return Ok(response);
-            }
-        }
-    }
-
-    /// Creates the offsets topic if it does not exist, as FindCoordinator does.
-    pub(super) async fn ensure_coordinator(&self) -> Result<(), EngineError> {
-        let node = self.shared.node()?;
-        if node.image.load().topic(OFFSETS_TOPIC).is_none() {
-            let created = node.controller.auto_create(vec![Arc::from(OFFSETS_TOPIC)]).await?;
-            created.into_iter().try_for_each(|(_, outcome)| outcome)?;
-        }
-        Ok(())
-    }
-
-    pub(super) async fn call_once(&self, request: Request) -> Result<Response, EngineError> {
-        let node = self.shared.node()?;
-        self.check(&request)?;
-        if let Some(router) = self.shared.router()
-            && let Some(coordinator) = router.remote_coordinator(&self.id)
-        {
-            return router.call_coordinator(coordinator, request).await;
-        }
-        if let Request::Fetch { stable, .. } = request
-            && let Err(error) = node.confirm_coordinators(stable).await
-        {
-            return Ok(request.error_response(error));
-        }
-        let (sender, receiver) = oneshot::channel();
-        // The caller may be gone; the request took effect regardless.
-        node.call_group(&self.id, caller(&self.shared), request, move |it| drop(sender.send(it)));
-        receiver.await.map_err(|_| EngineError::Stopped)
+        let request = OffsetFetchRequest::default().with_groups(vec![group]);
+        let build = move |_| request.clone().with_require_stable(true);
+        let route = Route::Coordinator(self.id().to_owned());
+        let fetch =
+            |it: Admin| async move { it.request_with(route, FETCH_BY_NAME, build, error_in).await };
+        let response = self.shared.at_coordinator(fetch).await?;
+        EngineError::check(error_in(&response), None)?;
+        let topics = response.groups.into_iter().flat_map(|group| group.topics);
+        let found = topics.flat_map(|topic| topic.partitions).filter(|it| it.committed_offset >= 0);
+        let committed = found.map(|it| {
+            let metadata = it.metadata.map(|text| text.to_string()).unwrap_or_default();
+            (it.partition_index, CommittedOffset { offset: Offset(it.committed_offset), metadata })
+        });
+        Ok(committed.collect())
     }
 
     /// Waits until the group has a coordinator that serves it.
     pub(super) async fn await_coordinator(&self) -> Result<(), EngineError> {
-        let mut retry = Retry::new(COORDINATOR_TIMEOUT);
-        loop {
-            match self.describe_classic().await {
-                Err(error) if error.code() == ResponseError::GroupIdNotFound => return Ok(()),
-                Err(error) if error.is_retriable() && retry.back_off().await => {}
-                result => return result.map(drop),
-            }
+        let describe = |it: Admin| async move { it.describe_group(&self.id).await };
+        match self.shared.at_coordinator(describe).await {
+            Err(error) if error.code() != ResponseError::GroupIdNotFound => Err(error),
+            _ => Ok(()),
         }
     }
 
@@ -283,53 +155,30 @@ impl Group {
         &self.id
     }
 
-    /// Checks the right to send `request` to the group's coordinator.
-    fn check(&self, request: &Request) -> Result<(), EngineError> {
-        let operation = match request {
-            Request::Fetch { .. } => Operation::Describe,
-            _ => Operation::Read,
-        };
-        self.shared.check(operation, Resource::group(&self.id))
-    }
-
     pub(super) fn wire_id(&self) -> GroupId {
         text(&self.id).into()
     }
 }
 
-/// The caller identity and request version for an in-process request.
-pub(super) fn caller(shared: &Shared) -> Caller {
-    Caller {
-        client_id: Arc::from(EMBEDDED.0),
-        client_host: Arc::from(EMBEDDED.1),
-        version: VERSION,
-        fresh_id: Uuid::nil(),
-        engine: Some(shared.clients.run()),
-        library: ClientLibrary::Ottla,
+/// Pairs offsets with their partitions. Fails for a missing one, which the client would wait for.
+pub(super) fn by_partition(
+    shared: &Arc<Shared>,
+    topic: &str,
+    offsets: &BTreeMap<i32, Offset>,
+) -> Result<BTreeMap<TopicPartition, Offset>, EngineError> {
+    let topic = Topic::new(Arc::clone(shared), topic);
+    let count = topic.partition_count()?;
+    if count == 0 || offsets.keys().any(|index| !(0..count).contains(index)) {
+        return Err(PartitionError::UnknownPartition.into());
     }
+    Ok(offsets.iter().map(|(index, offset)| (topic.at(*index), *offset)).collect())
 }
 
-/// Whether an error code means that the group has no coordinator that can serve it yet.
-pub(super) fn is_coordinator_error(code: i16) -> bool {
-    use ResponseError as E;
-    matches!(
-        E::try_from_code(code),
-        Some(E::CoordinatorLoadInProgress | E::NotCoordinator | E::CoordinatorNotAvailable)
-    )
-}
-
-/// Whether an open transaction is about to change the offsets that were asked for (KIP-447).
-fn is_unstable(error: &EngineError) -> bool {
-    error.code() == ResponseError::UnstableOffsetCommit
-}
-
-fn is_coordinator_missing(response: &Response) -> bool {
-    match response {
-        Response::Commit(response) => {
-            let mut partitions = response.topics.iter().flat_map(|topic| &topic.partitions);
-            partitions.any(|partition| is_coordinator_error(partition.error_code))
-        }
-        Response::Fetch(response) => is_coordinator_error(response.error_code),
-        _ => false,
-    }
+/// The first error of the group or a partition. The client repeats the request while that is
+/// retriable, as it is for the offsets of an open transaction (KIP-447).
+fn error_in(response: &OffsetFetchResponse) -> i16 {
+    let topics = response.groups.iter().flat_map(|group| &group.topics);
+    let of_partitions = topics.flat_map(|topic| &topic.partitions).map(|it| it.error_code);
+    let mut codes = response.groups.iter().map(|group| group.error_code).chain(of_partitions);
+    codes.find(|code| *code != 0).unwrap_or(0)
 }

@@ -1,85 +1,51 @@
-//! Describes consumer (KIP-848), share and streams groups, each of which has its own request.
+//! Describes share and streams groups, for which the admin client has no call.
 
 use std::collections::BTreeMap;
 
 use kafka_protocol::error::ResponseError;
 use kafka_protocol::messages::{
-    ConsumerGroupDescribeRequest, ShareGroupDescribeRequest,
-    consumer_group_describe_response as consumer, share_group_describe_response as share,
+    ShareGroupDescribeRequest, StreamsGroupDescribeRequest, share_group_describe_response as share,
+    streams_group_describe_response as streams,
 };
+use kafka_protocol::protocol::Request;
+use ottla_client::{Admin, Route};
 use ottla_coordinator::group::GroupType;
-use ottla_metadata::acl::{Operation, Resource};
-use ottla_wire::messages::{
-    StreamsGroupDescribeRequest, streams_group_describe_response as streams,
-};
 
 use super::{EngineError, Group, GroupDescription, GroupMemberDescription};
 
 impl Group {
-    /// Describes a group that is not a classic one; `None` if there is none.
+    /// Describes a share or streams group; `None` if there is none.
     pub(super) async fn describe_other_types(
         &self,
     ) -> Result<Option<GroupDescription>, EngineError> {
-        if !self.shared().node()?.image.load().supports_group_protocols() {
-            return Ok(None);
+        let request = ShareGroupDescribeRequest::default().with_group_ids(vec![self.wire_id()]);
+        if let Some(found) = self.ask(request, |it| Some(it.groups.first()?.error_code)).await? {
+            return Ok(found.groups.first().map(of_share));
         }
-        for kind in [GroupType::Consumer, GroupType::Share, GroupType::Streams] {
-            let absent = [ResponseError::GroupIdNotFound, ResponseError::UnsupportedVersion];
-            let group = match self.describe_as(kind).await {
-                Err(error) if absent.contains(&error.code()) => continue,
-                result => result?,
-            };
-            for topic in group.members.iter().flat_map(|member| member.assignment.keys()) {
-                self.shared().check(Operation::Describe, Resource::topic(topic))?;
-            }
-            return Ok(Some(group));
-        }
-        Ok(None)
+        let request = StreamsGroupDescribeRequest::default().with_group_ids(vec![self.wire_id()]);
+        let found = self.ask(request, |it| Some(it.groups.first()?.error_code)).await?;
+        Ok(found.and_then(|it| it.groups.first().map(of_streams)))
     }
 
-    async fn describe_as(&self, kind: GroupType) -> Result<GroupDescription, EngineError> {
-        use Operation::Describe;
-        let ids = vec![self.wire_id()];
-        let found = match kind {
-            GroupType::Classic => return self.describe_classic().await,
-            GroupType::Consumer => {
-                let request = ConsumerGroupDescribeRequest::default().with_group_ids(ids);
-                let response =
-                    self.ask(Describe, request, |it| Some(it.groups.first()?.error_code));
-                response.await?.groups.first().map(|it| (it.error_code, of_consumers(it)))
-            }
-            GroupType::Share => {
-                let request = ShareGroupDescribeRequest::default().with_group_ids(ids);
-                let response =
-                    self.ask(Describe, request, |it| Some(it.groups.first()?.error_code));
-                response.await?.groups.first().map(|it| (it.error_code, of_share(it)))
-            }
-            GroupType::Streams => {
-                let request = StreamsGroupDescribeRequest::default().with_group_ids(ids);
-                let response =
-                    self.ask(Describe, request, |it| Some(it.groups.first()?.error_code));
-                response.await?.groups.first().map(|it| (it.error_code, of_streams(it)))
-            }
-        };
-        let (code, group) = found.ok_or_else(EngineError::unexpected)?;
-        EngineError::check(code, None).map(|()| group)
-    }
-}
-
-fn of_consumers(group: &consumer::DescribedGroup) -> GroupDescription {
-    let members = group.members.iter().map(|member| {
-        let topics = member.assignment.topic_partitions.iter();
-        GroupMemberDescription {
-            id: member.member_id.to_string(),
-            instance_id: member.instance_id.as_ref().map(|id| id.to_string()),
-            client_id: member.client_id.to_string(),
-            host: member.client_host.to_string(),
-            assignment: topics
-                .map(|it| (it.topic_name.to_string(), it.partitions.clone()))
-                .collect(),
+    /// Sends the request for one type of group; `None` if this is not such a group.
+    async fn ask<R>(
+        &self,
+        request: R,
+        code: fn(&R::Response) -> Option<i16>,
+    ) -> Result<Option<R::Response>, EngineError>
+    where
+        R: Request<Response: Send + 'static> + Clone + Send + 'static,
+    {
+        let code = move |it: &R::Response| code(it).unwrap_or(0);
+        let (route, build) = (Route::Coordinator(self.id().to_owned()), move |_| request.clone());
+        let send = |it: Admin| async move { it.request_with(route, i16::MAX, build, code).await };
+        let response = self.shared().at_coordinator(send).await;
+        let absent = [ResponseError::GroupIdNotFound, ResponseError::UnsupportedVersion];
+        match response.and_then(|it| EngineError::check(code(&it), None).map(|()| it)) {
+            Err(error) if absent.contains(&error.code()) => Ok(None),
+            result => result.map(Some),
         }
-    });
-    described(GroupType::Consumer, &group.group_state, &group.assignor_name, members.collect())
+    }
 }
 
 fn of_share(group: &share::DescribedGroup) -> GroupDescription {

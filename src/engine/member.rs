@@ -1,6 +1,7 @@
 //! The handle of a group member that delivers its records to an actor.
 
 mod delivery;
+mod heartbeat;
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};

@@ -6,11 +6,12 @@
 //! | `clients` | the application's clients, which reach this node without a socket |
 //! | `topic`, `append`, `read` | topic and partition handles; appends and reads |
 //! | `subscribe` | batches pushed to an actor, one at a time |
-//! | `group`, `member` | committed offsets; consumer group membership |
-//! | `transaction` | appends and offsets that are committed together |
-//! | `admin`, `group_admin`, `log_dirs` | topics and settings; groups; log directories |
-//! | `admin_client` | sends administrative calls as Kafka requests |
-//! | `routing` | in a cluster: reaches leaders and coordinators on other brokers |
+//! | `group`, `member` | committed offsets and group membership, over the client |
+//! | `transaction` | appends and offsets that are committed together, over the client |
+//! | `admin`, `log_dirs` | topics and settings; log directories |
+//! | `group_admin`, `group_types` | lists, describes and deletes groups |
+//! | `admin_client` | the client's admin handles, through which those calls go |
+//! | `routing` | in a cluster: takes appends and reads to leaders on other brokers |
 //! | `cluster` | several engines that form a cluster, for tests |
 //! | `clock` | the engine's clock, which tests can advance |
 //!
@@ -89,7 +90,6 @@ use shared::Shared;
 pub use subscribe::{Delivery, StartAt, Subscription, SubscriptionEnd};
 use tempfile::TempDir;
 pub use topic::{Partition, Topic};
-use transaction::Finisher;
 pub use transaction::{Transaction, TransactionalProducer};
 
 /// A running broker inside this process.
@@ -226,6 +226,7 @@ impl Engine {
             running.broker.kill().await;
         }
         self.shared.clients.abandon().await;
+        self.shared.close_client().await;
     }
 
     fn from_broker(
@@ -250,7 +251,7 @@ impl Engine {
     /// The shared state, for a handle that reads or writes. The first one starts the clean-up after
     /// a crashed run, which a broker without an application does not need.
     fn in_use(&self) -> &Arc<Shared> {
-        Finisher::recover(&self.shared);
+        transaction::recover(&self.shared);
         &self.shared
     }
 
@@ -343,7 +344,8 @@ impl Engine {
 
 impl Running {
     async fn stop(self, shared: Arc<Shared>) {
-        shared.finisher.drain().await;
+        shared.transactions.drain().await;
+        shared.close_client().await;
         if let Some(router) = shared.router() {
             router.drain().await;
         }

@@ -7,18 +7,20 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use actix::{Handler, Message};
 use ottla_broker::access::Attempt;
 use ottla_broker::broker::{Broker, InProcess};
-use ottla_broker::changes::{EMBEDDED, ManualCommitLimiter, Requester};
+use ottla_broker::changes::{EMBEDDED, Requester};
 use ottla_broker::node::Node;
 use ottla_broker::partition::{PartitionActor, Refusable};
+use ottla_client::{Client, ClientConfig};
 use ottla_log::partition::PartitionError;
 use ottla_metadata::acl::{Operation, Resource, Subject};
 use ottla_runtime::{Clock, MemoryPermit, Purpose};
 use ottla_wire::base::{Principal, TopicPartition};
+use tokio::sync::Notify;
 
 use super::EngineError;
-use super::clients::Clients;
+use super::clients::{COORDINATOR_TIMEOUT, Clients};
 use super::routing::Router;
-use super::transaction::{Finisher, Sessions};
+use super::transaction::Transactions;
 
 /// The broker, and whether it is still running.
 pub(super) struct Shared {
@@ -28,11 +30,11 @@ pub(super) struct Shared {
     /// Whose ACLs apply to the calls; `None` if they have full access.
     pub(super) principal: Option<Principal>,
     stopped: AtomicBool,
-    /// Rate-limits the log line for offset commits by non-members of a group.
-    pub(super) set_by_hand: ManualCommitLimiter,
-    /// The transactional ids of `Engine::transaction`.
-    pub(super) own_sessions: Arc<Sessions>,
-    pub(super) finisher: Finisher,
+    on_stop: Notify,
+    /// Runs the group calls and the transactions of the handles. Unlike `Engine::client`, the
+    /// application cannot close it.
+    pub(super) client: Client,
+    pub(super) transactions: Transactions,
     pub(super) clients: Clients,
     #[cfg(feature = "schemas")]
     pub(super) schemas: Arc<super::registry::Schemas>,
@@ -44,27 +46,46 @@ impl Shared {
         let clients = Clients::new(transport);
         let router =
             broker.is_in_cluster().then(|| Router::start(&node, clients.internal_config()));
+        let config = clients.config_as(principal.clone());
         #[cfg(not(feature = "schemas"))]
         node.partitions.validation().install(None);
         Self {
             #[cfg(feature = "schemas")]
             schemas: super::registry::Schemas::install(&node, clients.for_registry()),
+            client: Client::from_config(ClientConfig {
+                api_timeout: COORDINATOR_TIMEOUT,
+                ..config
+            }),
+            transactions: Transactions::new(&node, &clients),
             clients,
-            own_sessions: Sessions::own(&node),
-            finisher: Finisher::default(),
             node,
             router,
             principal,
             stopped: AtomicBool::new(false),
-            set_by_hand: ManualCommitLimiter::default(),
+            on_stop: Notify::new(),
         }
     }
 
     pub(super) fn stop(&self) {
         self.stopped.store(true, Ordering::Release);
+        self.on_stop.notify_waiters();
         if let Some(router) = &self.router {
             router.close();
         }
+    }
+
+    /// Resolves once the engine has been stopped.
+    pub(super) async fn until_stopped(&self) {
+        let stop = self.on_stop.notified();
+        if self.node().is_ok() {
+            stop.await;
+        }
+    }
+
+    /// Lets the thread of the handles' client end, although handles may outlive the engine.
+    pub(super) async fn close_client(&self) {
+        self.client.close().await;
+        self.transactions.close();
     }
 
     /// The router, if the broker is a node of a cluster.

@@ -13,7 +13,7 @@ use kafka_protocol::error::ResponseError;
 use kafka_protocol::messages::list_offsets_response::ListOffsetsPartitionResponse;
 use kafka_protocol::messages::offset_for_leader_epoch_response::EpochEndOffset;
 use kafka_protocol::messages::produce_response::PartitionProduceResponse;
-use kafka_protocol::protocol::{Request, StrBytes};
+use kafka_protocol::protocol::Request;
 use ottla_wire::base::{
     BrokerId, HashMap, LeaderEpoch, ProducerEpoch, ProducerId, TopicId, TopicPartition,
 };
@@ -59,8 +59,6 @@ pub struct RawBatch {
     pub acks: Acks,
     /// How long the leader waits for the replicas.
     pub timeout: Duration,
-    /// The id of the transaction that the batch belongs to.
-    pub transactional_id: Option<StrBytes>,
     /// Whether to fail with UNSUPPORTED_VERSION at a broker without conditional append.
     pub is_conditional: bool,
 }
@@ -139,9 +137,10 @@ impl Brokers {
         to: AtLeader,
         batch: RawBatch,
     ) -> Result<PartitionProduceResponse, ClientError> {
-        let RawBatch { records, acks, timeout, transactional_id, is_conditional } = batch;
+        let RawBatch { records, acks, timeout, is_conditional } = batch;
         let (max_version, topic_id, timeout) = (PRODUCE_VERSION, to.topic_id, Some(timeout));
-        let options = ProduceOptions { acks, transactional_id, max_version, topic_id, timeout };
+        let options =
+            ProduceOptions { acks, transactional_id: None, max_version, topic_id, timeout };
         let batches = vec![PartitionBatch { partition: to.partition, records, is_conditional }];
         let response = produce(&self.cluster, to.broker, options, batches).await?;
         response.and_then(|mut it| it.responses.pop()?.partition_responses.pop()).ok_or(MISSING)

@@ -13,7 +13,6 @@ use std::time::Duration;
 use actix::Recipient;
 use futures_util::future::LocalBoxFuture;
 use kafka_protocol::error::ResponseError;
-use kafka_protocol::messages::HeartbeatRequest;
 use ottla_client::consumer::{
     OffsetAndMetadata, Offsets, Rebalance, RebalanceListener, split_accepted_end,
 };
@@ -21,14 +20,12 @@ use ottla_client::machine::assignor::Assignor;
 use ottla_client::{
     ClientError, Consumer, ConsumerConfig, ConsumerError, MembershipConfig, Partitions,
 };
-use ottla_coordinator::group::Request;
 use ottla_metadata::acl::{Operation, Resource};
 use ottla_wire::base::{TopicName, TopicPartition};
-use ottla_wire::codec::text;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::JoinSet;
 
-use crate::engine::group::COORDINATOR_TIMEOUT;
+use crate::engine::clients::COORDINATOR_TIMEOUT;
 use crate::engine::subscribe::{RETRY_BACKOFF, Start, await_earliest, deliver, long_poll, recover};
 use crate::engine::{Delivery, EngineError, Group, SubscriptionEnd, Topic};
 
@@ -306,11 +303,7 @@ impl Member<'_> {
         if let Some(member) =
             self.consumer.group_metadata().filter(|_| shared.clock().can_advance())
         {
-            let heartbeat = HeartbeatRequest::default()
-                .with_group_id(self.group.wire_id())
-                .with_generation_id(member.generation)
-                .with_member_id(text(&member.member_id));
-            self.group.call_once(Request::Heartbeat(heartbeat)).await?;
+            self.group.heartbeat(&member).await;
         }
         self.commit().await;
         Ok(())

@@ -35,8 +35,8 @@ struct FetchRoute {
 /// Owns the engine's connections and runs each request as a task.
 ///
 /// Runs on the broker's last core and never blocks. Each message belongs to a caller that waits or
-/// to an append that holds memory, which bounds the mailbox. A restart cancels all tasks: reads and
-/// group calls are retried by their callers, and queued appends fail with a retriable error.
+/// to an append that holds memory, which bounds the mailbox. A restart cancels all tasks: reads
+/// are retried by their callers, and queued appends fail with a retriable error.
 pub(super) struct RouterActor {
     leaders: Leaders,
     image_changes: watch::Sender<()>,

@@ -37,7 +37,7 @@ pub(in crate::engine) struct Target {
 }
 
 impl Target {
-    pub(in crate::engine) fn broker(&self) -> BrokerId {
+    pub(super) fn broker(&self) -> BrokerId {
         self.leader.broker
     }
 
@@ -66,10 +66,6 @@ pub(super) struct Leaders {
 impl Leaders {
     pub(super) fn new(local: BrokerId, image: Arc<ArcSwap<MetadataImage>>) -> Self {
         Self { local, image, changes: Arc::default() }
-    }
-
-    pub(super) fn image(&self) -> Arc<MetadataImage> {
-        self.image.load_full()
     }
 
     pub(super) fn id_of(&self, partition: &TopicPartition) -> Result<PartitionId, PartitionError> {

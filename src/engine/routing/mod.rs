@@ -1,4 +1,4 @@
-//! Routes an engine's calls to the partition leaders and group coordinators of its cluster.
+//! Routes an engine's appends and reads to the partition leaders of its cluster.
 //!
 //! The node's own metadata image names the leader. A call for a local leader is the same actor
 //! message as without a cluster. Any other becomes a Kafka request, which the `RouterActor` sends
@@ -15,14 +15,13 @@
 //! | `append_queue` | the state machine that orders a partition's appends and retries them |
 //! | `appends`, `produce` | executes that machine's outputs; the requests that it needs |
 //! | `encode` | puts a sequence number or an expected offset into a finished batch |
-//! | `offsets`, `groups` | offset lookups and record deletion; calls to a coordinator |
+//! | `offsets` | offset lookups and record deletion |
 //! | `actor` | the actor that owns the connections and all requests in flight |
 
 mod actor;
 mod append_queue;
 mod appends;
 mod encode;
-mod groups;
 mod leaders;
 mod offsets;
 mod produce;
@@ -35,7 +34,6 @@ use std::time::Duration;
 use actor::{ActorHandle, Call, ReadFrom};
 pub(super) use append_queue::NewAppend;
 pub(super) use appends::PartitionAppends;
-pub(super) use encode::in_transaction;
 use kafka_protocol::error::ResponseError;
 pub(super) use leaders::Target;
 use leaders::{Leaders, PartitionId};

@@ -1,9 +1,7 @@
 //! The requests that an append queue sends to a partition's leader.
 
-use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::Bytes;
 use kafka_protocol::error::ResponseError;
 use kafka_protocol::messages::produce_response::PartitionProduceResponse;
 use ottla_broker::storage::replies::{AppendRejected, AppendReply, WriteStatus};
@@ -16,7 +14,7 @@ use ottla_wire::record::BatchHeader;
 
 use super::append_queue::{Attempt, EpochEnd};
 use super::offsets::list_offset;
-use super::{Router, Target, encode, failed_at};
+use super::{Target, encode, failed_at};
 use crate::engine::EngineError;
 use crate::engine::read::LATEST;
 
@@ -62,32 +60,9 @@ pub(super) async fn produce(
         // Even with acks=0 the queue needs the response, to keep the order and to free the memory.
         acks: if attempt.acks < 0 { Acks::All } else { Acks::Leader },
         timeout: Duration::from_millis(attempt.timeout_ms.into()),
-        transactional_id: None,
         is_conditional: attempt.expected_offset.is_some(),
     };
     send(connections, target, batch).await
-}
-
-impl Router {
-    /// Sends a batch of a transaction once. The leader adds the partition to the transaction.
-    pub(in crate::engine) async fn produce_in_transaction(
-        &self,
-        target: Target,
-        transactional_id: Arc<str>,
-        records: Bytes,
-        timeout_ms: u32,
-    ) -> Result<AppendInfo, EngineError> {
-        let _buffer = self.reserve(records.len()).await?;
-        let batch = RawBatch {
-            records,
-            acks: Acks::All,
-            timeout: Duration::from_millis(timeout_ms.into()),
-            transactional_id: Some(text(&transactional_id)),
-            is_conditional: false,
-        };
-        self.call(move |connections| async move { Ok(send(&connections, &target, batch).await?) })
-            .await
-    }
 }
 
 async fn send(connections: &Brokers, target: &Target, batch: RawBatch) -> AppendReply {

@@ -53,7 +53,7 @@ impl Retry {
         Self { deadline: deadline_after(timeout), failures: 0 }
     }
 
-    pub(in crate::engine) fn deadline(&self) -> Instant {
+    pub(super) fn deadline(&self) -> Instant {
         self.deadline
     }
 

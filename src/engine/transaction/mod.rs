@@ -1,39 +1,66 @@
 //! Transactions: appends and group offsets that take effect together or not at all.
 //!
-//! The protocol is the client's `Transactor` state machine, always in transaction version 2.
+//! Each transactional id has one of the client's transactional producers, which does the work.
 //!
 //! | file | provides |
 //! |---|---|
-//! | `session` | one transactional id: runs the machine in the caller's task; the pools of ids |
-//! | `coordinator` | turns the machine's requests into messages, or requests to another broker |
-//! | `append` | writes a transactional batch, and retries it with the same sequence number |
-//! | `finisher` | the actor that ends the transactions that their callers have dropped |
+//! | `session` | lends an id's producer to one transaction at a time; the pools of ids |
+//! | `append` | hands a batch to the producer |
 //! | `recovery` | aborts the transactions that a crash of this engine left open |
 
 mod append;
-mod coordinator;
-mod finisher;
 mod recovery;
 mod session;
 
 use std::collections::BTreeMap;
 use std::fmt;
-use std::sync::Arc;
+use std::sync::{Arc, Once};
 use std::time::Duration;
 
-use append::Writes;
-pub(super) use finisher::Finisher;
+use kafka_protocol::error::ResponseError;
+use ottla_broker::node::Node;
+use ottla_client::GroupOffsets;
 use ottla_client::consumer::OffsetAndMetadata;
-use ottla_client::machine::transactor::Goal;
-use ottla_client::{ClientError, GroupOffsets, TransactionCause};
-use ottla_log::partition::PartitionError;
 use ottla_metadata::acl::{Operation, Resource};
-use ottla_wire::base::{Offset, TopicPartition};
-use session::Session;
-pub(super) use session::Sessions;
+use ottla_wire::base::Offset;
+use parking_lot::Mutex;
+pub(super) use recovery::recover;
+use session::{Outcome, Session, Sessions};
+use tokio::sync::RwLock;
 
+use super::clients::Clients;
+use super::group::by_partition;
 use super::shared::Shared;
 use super::{Appended, Batch, Engine, EngineError, Group, Partition, Topic};
+
+/// How long a stopping engine waits for the commits and aborts that have begun.
+const DRAIN_TIMEOUT: Duration = Duration::from_millis(1_500);
+
+/// What the transactions of one engine share.
+pub(super) struct Transactions {
+    /// The transactional ids of [`Engine::transaction`].
+    own: Arc<Sessions>,
+    /// Each commit or abort holds a read lock, so a write lock waits for all.
+    ending: Arc<RwLock<()>>,
+    recovery: Once,
+}
+
+impl Transactions {
+    pub(super) fn new(node: &Node, clients: &Clients) -> Self {
+        Self { own: Sessions::own(node, clients), ending: Arc::default(), recovery: Once::new() }
+    }
+
+    /// Gives the aborts that have begun a moment to complete, so that they do not hold up readers
+    /// after the next start.
+    pub(super) async fn drain(&self) {
+        drop(tokio::time::timeout(DRAIN_TIMEOUT, self.ending.write()).await);
+    }
+
+    /// Stops the idle producers of the engine's own ids.
+    pub(super) fn close(&self) {
+        self.own.close();
+    }
+}
 
 /// An open transaction. Readers of committed records, as the engine's handles are by default, see
 /// its records once it is committed, and never if it is aborted. Dropping it aborts it.
@@ -65,9 +92,51 @@ use super::{Appended, Batch, Engine, EngineError, Group, Partition, Topic};
 #[must_use = "a transaction is aborted when it is dropped"]
 pub struct Transaction {
     shared: Arc<Shared>,
-    /// `None` only while the transaction is being dropped.
+    /// `None` once the transaction is ending.
     session: Option<Session>,
-    writes: Writes,
+    calls: Calls,
+}
+
+/// What has become of a transaction's calls. The producer knows only of those that reach it.
+#[derive(Default)]
+struct Calls(Mutex<CallState>);
+
+#[derive(Default)]
+struct CallState {
+    /// The calls that have begun and not returned.
+    unfinished: usize,
+    failure: Option<EngineError>,
+}
+
+impl Calls {
+    /// Runs a call of the transaction, which is doomed unless the call succeeds.
+    async fn track<T>(
+        &self,
+        call: impl Future<Output = Result<T, EngineError>>,
+    ) -> Result<T, EngineError> {
+        {
+            let mut state = self.0.lock();
+            state.failure.clone().map_or(Ok(()), Err)?;
+            state.unfinished += 1;
+        }
+        let result = call.await;
+        let mut state = self.0.lock();
+        state.unfinished -= 1;
+        if let Err(error) = &result {
+            state.failure.get_or_insert_with(|| error.clone());
+        }
+        result
+    }
+
+    /// Why the transaction cannot be committed.
+    fn failure(&mut self) -> Option<EngineError> {
+        let state = self.0.get_mut();
+        let cancelled = || EngineError::Refused {
+            code: ResponseError::TransactionAbortable,
+            message: Some("a call of the transaction was cancelled before it completed".to_owned()),
+        };
+        state.failure.clone().or_else(|| (state.unfinished > 0).then(cancelled))
+    }
 }
 
 /// The holder of a transactional id, which runs one transaction at a time. Clones share it.
@@ -111,7 +180,7 @@ impl Engine {
         &self,
     ) -> impl Future<Output = Result<Transaction, EngineError>> + Send + use<> {
         let shared = Arc::clone(&self.shared);
-        async move { Transaction::begin(&shared, &shared.own_sessions).await }
+        async move { Transaction::begin(&shared, &shared.transactions.own).await }
     }
 
     /// Takes over a transactional id: fences its earlier holders, in this or any other process, and
@@ -126,7 +195,8 @@ impl Engine {
         id: &str,
         timeout: Duration,
     ) -> impl Future<Output = Result<TransactionalProducer, EngineError>> + Send + use<> {
-        let (shared, sessions) = (Arc::clone(&self.shared), Sessions::named(id, timeout));
+        let shared = Arc::clone(&self.shared);
+        let sessions = Sessions::named(shared.node_until_shutdown(), &shared.clients, id, timeout);
         async move {
             sessions.take(&shared).await?;
             Ok(TransactionalProducer { shared, sessions })
@@ -147,10 +217,8 @@ impl TransactionalProducer {
 
 impl Transaction {
     async fn begin(shared: &Arc<Shared>, sessions: &Arc<Sessions>) -> Result<Self, EngineError> {
-        let session = sessions.take(shared).await?;
-        let producer = session.machine().producer().expect("a ready session has a producer id");
-        let writes = Writes::new(session.machine().id().into(), producer);
-        Ok(Self { shared: Arc::clone(shared), session: Some(session), writes })
+        let session = Some(sessions.take(shared).await?);
+        Ok(Self { shared: Arc::clone(shared), session, calls: Calls::default() })
     }
 
     /// Appends a batch to the partition that [`Topic::append`] would pick, and waits for all
@@ -159,7 +227,7 @@ impl Transaction {
     /// # Errors
     /// Fails like [`Topic::append`], or if the transaction has timed out or was fenced.
     pub async fn append(&self, topic: &Topic, batch: Batch) -> Result<Appended, EngineError> {
-        self.writes.append(&self.shared, topic, None, batch).await
+        self.calls.track(self.write(topic, None, batch)).await
     }
 
     /// Like [`append`](Self::append), to a given partition.
@@ -171,7 +239,7 @@ impl Transaction {
         partition: &Partition,
         batch: Batch,
     ) -> Result<Appended, EngineError> {
-        self.writes.append(&self.shared, partition.topic(), Some(partition.index()), batch).await
+        self.calls.track(self.write(partition.topic(), Some(partition.index()), batch)).await
     }
 
     /// Adds a group's next offsets to read, for partitions of one topic. They are committed if and
@@ -185,24 +253,16 @@ impl Transaction {
         topic: &str,
         offsets: &BTreeMap<i32, Offset>,
     ) -> Result<(), EngineError> {
-        let offsets = offsets.iter().map(|(index, offset)| {
-            (TopicPartition::new(topic, *index), OffsetAndMetadata::at(*offset))
-        });
-        let offsets = GroupOffsets::new(group.id(), offsets.collect());
-        let session = self.session.as_mut().expect("the transaction is open");
-        let shared = &self.shared;
+        let (shared, session) = (&self.shared, self.session.as_mut().expect("it is open"));
         let send = async {
             shared.check(Operation::Read, Resource::group(group.id()))?;
             shared.check(Operation::Read, Resource::topic(topic))?;
-            let image = shared.node()?.image.load_full();
-            if offsets.offsets.keys().any(|it| image.partition(topic, it.partition).is_none()) {
-                return Err(PartitionError::UnknownPartition.into());
-            }
-            Group::new(Arc::clone(shared), group.id()).ensure_coordinator().await?;
-            session.machine_mut().on_offsets(offsets);
-            session.reach(shared, Goal::OffsetsSent).await
+            let offsets = by_partition(shared, topic, offsets)?.into_iter();
+            let offsets = offsets.map(|(it, offset)| (it, OffsetAndMetadata::at(offset))).collect();
+            let sent = session.producer_mut().send_offsets(GroupOffsets::new(group.id(), offsets));
+            sent.await.map_err(|error| session::failed(shared, &error))
         };
-        self.writes.track(send).await
+        self.calls.track(send).await
     }
 
     /// Commits the transaction. The commit is durable on return, and becomes visible to readers
@@ -213,15 +273,13 @@ impl Transaction {
     /// other error it is not.
     pub async fn commit(mut self) -> Result<(), EngineError> {
         self.shared.node()?;
-        let (shared, failure) = (Arc::clone(&self.shared), self.writes.failure());
-        let session = self.settle_writes();
-        session.machine_mut().on_commit();
-        let result = session.reach(&shared, Goal::Committed).await;
-        match (result, failure) {
-            // The machine knows only the error code of the write that failed.
-            (Err(error), Some(failure)) if !session::is_fenced(&error) => Err(failure),
-            (result, _) => result,
-        }
+        let Some(failure) = self.calls.failure() else { return self.end(Outcome::Commit).await };
+        // Only the abort shows whether a call has failed because the producer was fenced.
+        let aborted = self.end(Outcome::Abort).await;
+        Err(aborted
+            .err()
+            .filter(|it| it.code() == ResponseError::ProducerFenced)
+            .unwrap_or(failure))
     }
 
     /// Aborts the transaction and waits until the coordinator has recorded that.
@@ -230,39 +288,25 @@ impl Transaction {
     /// Fails if the producer was fenced, or the coordinator is unavailable. The transaction is
     /// aborted regardless, at the latest after its timeout.
     pub async fn abort(mut self) -> Result<(), EngineError> {
-        let shared = Arc::clone(&self.shared);
-        let session = self.settle_writes();
-        session.machine_mut().on_abort();
-        session.reach(&shared, Goal::Ready).await
+        self.end(Outcome::Abort).await
     }
 
-    /// Tells the machine what the appends have done. They borrow the transaction, so none is left.
-    fn settle_writes(&mut self) -> &mut Session {
-        let session = self.session.as_mut().expect("the transaction is open");
-        let machine = session.machine_mut();
-        let failure = self.writes.failure();
-        self.writes.take_partitions().for_each(|partition| machine.on_write(&partition));
-        if let Some(error) = failure {
-            machine.on_failure(TransactionCause::Request(ClientError::Refused(error.code())));
-        }
-        session
+    async fn end(&mut self, outcome: Outcome) -> Result<(), EngineError> {
+        self.session.take().expect("it is open").end(&self.shared, outcome).await
     }
 }
 
 impl Drop for Transaction {
     fn drop(&mut self) {
-        if !self.writes.is_settled() {
-            self.settle_writes().machine_mut().on_abort();
-        }
-        if let Some(session) = self.session.take().filter(|it| it.machine().is_ending()) {
-            Finisher::finish(&self.shared, session);
+        if let Some(session) = self.session.take() {
+            drop(session.end(&self.shared, Outcome::Abort));
         }
     }
 }
 
 impl fmt::Debug for Transaction {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let id = self.session.as_ref().map(|session| session.machine().id());
+        let id = self.session.as_ref().map(Session::id);
         f.debug_struct("Transaction").field("id", &id).finish_non_exhaustive()
     }
 }

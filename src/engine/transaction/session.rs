@@ -1,23 +1,25 @@
-//! Sessions: the state of one transactional id each, lent to one transaction at a time.
+//! Sessions: the producer of one transactional id each, lent to one transaction at a time.
 //!
-//! A session's machine runs in the task that holds it, so a commit needs no thread in between.
+//! A session begins and ends its transaction on the thread of the handles' client, so that a caller
+//! who is cancelled leaves nothing half done. That work holds no [`Shared`], which would keep the
+//! log directories of a stopped engine locked.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use kafka_protocol::error::ResponseError;
 use ottla_broker::node::Node;
-use ottla_client::machine::transactor::{Goal, Transactor};
-use ottla_client::{ClientError, TransactionCause, TransactionConfig, TransactionError};
+use ottla_client::{
+    ProduceError, ProducerConfig, TransactionCause, TransactionConfig, TransactionError,
+    TransactionalProducer,
+};
 use ottla_metadata::acl::{Operation, Resource};
 use parking_lot::Mutex;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
-use tokio::time::Instant;
 
-use super::coordinator;
-use crate::engine::EngineError;
-use crate::engine::group::COORDINATOR_TIMEOUT;
+use crate::engine::clients::{COORDINATOR_TIMEOUT, Clients};
 use crate::engine::shared::Shared;
+use crate::engine::{EngineError, admin_client};
 
 /// The number of the engine's own transactional ids.
 const OWN_IDS: usize = 64;
@@ -26,45 +28,73 @@ const OWN_TIMEOUT_MS: u64 = 60_000;
 
 const MAX_BACKOFF_MS: u64 = 100;
 
+/// How a transaction is to end.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Outcome {
+    Commit,
+    Abort,
+}
+
 struct State {
     config: TransactionConfig,
-    machine: Transactor,
-    /// Whether a request was sent whose result the machine has not seen.
-    is_in_flight: bool,
-    /// Zero on the machine's clock. Retries wait for the network, so they take real time.
-    origin: Instant,
-    /// When a request last succeeded, on the broker's monotonic clock.
-    last_used_ms: Option<u64>,
+    /// `None` until the id has been taken over.
+    producer: Option<TransactionalProducer>,
+    /// When the id was taken over or renewed, on the broker's monotonic clock.
+    renewed_ms: u64,
+    /// Whether the last commit has outlasted its caller's wait.
+    is_commit_pending: bool,
 }
 
 impl State {
     fn new(config: TransactionConfig) -> Self {
-        let machine = Transactor::new(config.clone(), MAX_BACKOFF_MS);
-        Self { config, machine, is_in_flight: false, origin: Instant::now(), last_used_ms: None }
+        Self { config, producer: None, renewed_ms: 0, is_commit_pending: false }
     }
 
-    /// Whether the id has been idle for so long that the coordinator may forget it before the next
-    /// transaction has ended.
-    fn may_expire(&self, shared: &Shared) -> Result<bool, EngineError> {
-        let expiration_ms = shared.node()?.settings.transactional_id_expiration_ms;
-        let limit_ms = u64::try_from(expiration_ms / 2).unwrap_or(0);
-        let now_ms = shared.clock().monotonic_ms();
-        Ok(self.last_used_ms.is_some_and(|at| now_ms.saturating_sub(at) > limit_ms))
+    /// Begins a transaction, once the previous one has ended.
+    async fn begin(&mut self, home: &Sessions, now_ms: u64) -> Result<(), TransactionError> {
+        match self.resume(home, now_ms).await {
+            // Starting over fences whoever holds the id. That is right only for the engine's own.
+            Err(error) if error.is_fatal() && home.own.is_some() => {
+                *self = Self::new(self.config.clone());
+                self.resume(home, now_ms).await
+            }
+            result => result,
+        }
     }
 
-    fn now_ms(&self) -> u64 {
-        u64::try_from(self.origin.elapsed().as_millis()).unwrap_or(u64::MAX)
+    async fn resume(&mut self, home: &Sessions, now_ms: u64) -> Result<(), TransactionError> {
+        let Some(producer) = &mut self.producer else {
+            let started = TransactionalProducer::start(home.config.clone(), self.config.clone());
+            self.renewed_ms = now_ms;
+            return self.producer.insert(started.await?).begin().await;
+        };
+        if self.is_commit_pending
+            && let Err(TransactionError::CommitPending(cause)) = producer.commit().await
+        {
+            return Err(TransactionError::TimedOut(cause));
+        }
+        self.is_commit_pending = false;
+        // The previous holder may have begun a transaction and never used it.
+        producer.abort().await?;
+        if now_ms.saturating_sub(self.renewed_ms) > home.renew_after_ms {
+            producer.renew().await?;
+            self.renewed_ms = now_ms;
+        }
+        producer.begin().await
     }
 }
 
 /// The sessions that no transaction holds: the engine's own, or the one of a named id.
-pub(in crate::engine) struct Sessions {
+pub(super) struct Sessions {
     /// Used last in, first out, so that only as many ids come into use as are needed at once.
     idle: Mutex<Idle>,
     permits: Arc<Semaphore>,
     /// What the engine's own ids are made from. They are the same after a restart, so that a
     /// transaction that a crash left open can be found and aborted.
     own: Option<TransactionConfig>,
+    config: ProducerConfig,
+    /// After this time, the coordinator may forget an id before its next transaction has ended.
+    renew_after_ms: u64,
 }
 
 #[derive(Default)]
@@ -74,46 +104,43 @@ struct Idle {
 }
 
 impl Sessions {
-    pub(in crate::engine) fn own(node: &Node) -> Arc<Self> {
+    pub(super) fn own(node: &Node, clients: &Clients) -> Arc<Self> {
         let max_ms = u64::try_from(node.settings.transaction_max_timeout_ms).unwrap_or(0);
         let mut config = TransactionConfig::new(format!("ottla-engine-{}", node.broker_id));
         config.timeout = Duration::from_millis(OWN_TIMEOUT_MS.min(max_ms));
-        let permits = Arc::new(Semaphore::new(OWN_IDS));
-        Arc::new(Self { idle: Mutex::default(), permits, own: Some(config) })
+        Arc::new(Self { own: Some(config), ..Self::new(node, clients, OWN_IDS) })
     }
 
-    pub(super) fn named(id: &str, timeout: Duration) -> Arc<Self> {
+    pub(super) fn named(node: &Node, clients: &Clients, id: &str, timeout: Duration) -> Arc<Self> {
         let mut config = TransactionConfig::new(id);
         config.timeout = timeout;
         let idle = Mutex::new(Idle { states: vec![State::new(config)], created: 1 });
-        Arc::new(Self { idle, permits: Arc::new(Semaphore::new(1)), own: None })
+        Arc::new(Self { idle, ..Self::new(node, clients, 1) })
     }
 
-    /// Waits for a session, and until it can begin a transaction.
+    fn new(node: &Node, clients: &Clients, ids: usize) -> Self {
+        let expiration_ms = node.settings.transactional_id_expiration_ms;
+        Self {
+            idle: Mutex::default(),
+            permits: Arc::new(Semaphore::new(ids)),
+            own: None,
+            config: producer_config(node, clients),
+            renew_after_ms: u64::try_from(expiration_ms / 2).unwrap_or(0),
+        }
+    }
+
+    /// Waits for a session, and begins a transaction in it.
     pub(super) async fn take(self: &Arc<Self>, shared: &Shared) -> Result<Session, EngineError> {
         shared.node()?;
         let permit = Arc::clone(&self.permits).acquire_owned().await;
         let permit = permit.map_err(|_| EngineError::Stopped)?;
-        let mut session =
+        let session =
             Session { state: Some(self.next_state()), home: Arc::clone(self), _permit: permit };
         // The engine's own ids are no client's, so they need no ACL.
         if self.own.is_none() {
-            shared.check(Operation::Write, Resource::transactional_id(session.machine().id()))?;
+            shared.check(Operation::Write, Resource::transactional_id(session.id()))?;
         }
-        if session.state_mut().may_expire(shared)? {
-            session.machine_mut().renew();
-        }
-        let result = session.reach(shared, Goal::Ready).await;
-        let has_failed = matches!(session.machine().result(Goal::Ready), Some(Err(_)));
-        // Starting over fences whoever holds the id now. That is right only for the engine's own.
-        if has_failed && self.own.is_some() {
-            let state = session.state_mut();
-            *state = State::new(state.config.clone());
-            session.reach(shared, Goal::Ready).await?;
-        } else {
-            result?;
-        }
-        Ok(session)
+        session.begin(shared).await
     }
 
     /// Aborts the transaction of `id` if that is one of the engine's own, and this run has not used
@@ -132,9 +159,15 @@ impl Sessions {
                 idle if idle.created <= number => Some(self.new_state(idle)),
                 _ => break,
             };
-            Session { state, home: Arc::clone(self), _permit }.reach(shared, Goal::Ready).await?;
+            Session { state, home: Arc::clone(self), _permit }.begin(shared).await?;
         }
         Ok(())
+    }
+
+    /// Stops the idle producers, and fails the calls that wait for a session.
+    pub(super) fn close(&self) {
+        self.permits.close();
+        self.idle.lock().states.clear();
     }
 
     fn next_state(&self) -> State {
@@ -148,6 +181,24 @@ impl Sessions {
         idle.created += 1;
         State::new(config)
     }
+}
+
+/// The settings of a producer with full access, whose limits are those of the handles: they check
+/// the ACLs, create the topics and time the appends.
+fn producer_config(node: &Node, clients: &Clients) -> ProducerConfig {
+    let limit = usize::try_from(node.settings.socket_request_max_bytes).unwrap_or(0);
+    let client = clients.internal_config();
+    let mut config = ProducerConfig { client, buffer_memory: limit, ..ProducerConfig::new("") };
+    config.client.auto_create_topics = false;
+    let batching = &mut config.batching;
+    // The producer counts only the batches, so the rest of a request needs some room.
+    batching.max_request_size = limit - limit / 64;
+    batching.linger_ms = 0;
+    batching.delivery_timeout_ms = u32::MAX.into();
+    batching.max_block_ms = COORDINATOR_TIMEOUT.as_secs() * 1_000;
+    batching.retry_backoff_ms = config.client.retry_backoff.subsec_millis().into();
+    batching.retry_backoff_max_ms = MAX_BACKOFF_MS;
+    config
 }
 
 /// A session in use. Dropping it returns it.
@@ -165,79 +216,90 @@ impl Drop for Session {
 }
 
 impl Session {
-    pub(super) fn machine(&self) -> &Transactor {
-        &self.state.as_ref().expect("the session is in use").machine
+    pub(super) fn id(&self) -> &str {
+        &self.state().config.id
     }
 
-    pub(super) fn machine_mut(&mut self) -> &mut Transactor {
-        &mut self.state_mut().machine
+    pub(super) fn producer(&self) -> &TransactionalProducer {
+        self.state().producer.as_ref().expect("a transaction has begun")
+    }
+
+    pub(super) fn producer_mut(&mut self) -> &mut TransactionalProducer {
+        self.state_mut().producer.as_mut().expect("a transaction has begun")
+    }
+
+    fn state(&self) -> &State {
+        self.state.as_ref().expect("the session is in use")
     }
 
     fn state_mut(&mut self) -> &mut State {
         self.state.as_mut().expect("the session is in use")
     }
 
-    /// Runs the machine until it has a result for `goal`, time is up or the engine stops.
-    pub(super) async fn reach(&mut self, shared: &Shared, goal: Goal) -> Result<(), EngineError> {
-        let run = self.run(shared, goal, || shared.node().is_ok());
-        let result = tokio::time::timeout(COORDINATOR_TIMEOUT, run).await.ok().flatten();
-        let error = match result {
-            Some(Ok(())) => return Ok(()),
-            Some(Err(error)) => error,
-            None => self.machine_mut().on_timeout(goal),
-        };
-        let code = match error.cause() {
-            Some(TransactionCause::Fenced) => ResponseError::ProducerFenced,
-            Some(TransactionCause::Request(ClientError::Refused(code))) => *code,
-            _ => ResponseError::RequestTimedOut,
-        };
-        if goal == Goal::Committed && error.is_outcome_unknown() {
-            return Err(EngineError::CommitUnknown { code });
-        }
+    async fn begin(mut self, shared: &Shared) -> Result<Self, EngineError> {
         shared.node()?;
-        let message = match &error {
-            TransactionError::TimedOut(cause) => format!("no transaction coordinator: {cause}"),
-            error => error.to_string(),
-        };
-        Err(EngineError::Refused { code, message: Some(message) })
+        let (home, now_ms) = (Arc::clone(&self.home), shared.clock().monotonic_ms());
+        let begun = shared.client.run(move || async move {
+            let result = self.state_mut().begin(&home, now_ms).await;
+            Ok(result.map(|()| self))
+        });
+        let result = begun.await.map_err(|error| shared.client_error(&error))?;
+        result.map_err(|error| failed(shared, &error))
     }
 
-    /// Runs the machine for as long as `may_continue` says. Cancel safe.
-    pub(super) async fn run(
-        &mut self,
+    /// Starts to end the transaction at once, and continues if the result is dropped.
+    pub(super) fn end(
+        mut self,
         shared: &Shared,
-        goal: Goal,
-        may_continue: impl Fn() -> bool,
-    ) -> Option<Result<(), TransactionError>> {
-        let state = self.state_mut();
-        if std::mem::take(&mut state.is_in_flight) {
-            // The last caller was cancelled, so its request may or may not have taken effect.
-            state.machine.on_response(state.now_ms(), Err(ClientError::TimedOut));
+        outcome: Outcome,
+    ) -> impl Future<Output = Result<(), EngineError>> {
+        if shared.client.is_closed() {
+            // Otherwise it would retry its batches for as long as any handle exists.
+            self.state_mut().producer = None;
         }
-        loop {
-            if let Some(result) = state.machine.result(goal) {
-                return Some(result);
-            }
-            if !may_continue() {
-                return None;
-            }
-            if let Some(request) = state.machine.poll(state.now_ms(), true) {
-                state.is_in_flight = true;
-                let result = coordinator::send(shared, state.machine.id(), request).await;
-                state.is_in_flight = false;
-                if result.is_ok() {
-                    state.last_used_ms = Some(shared.clock().monotonic_ms());
-                }
-                state.machine.on_response(state.now_ms(), result);
-            } else if let Some(at_ms) = state.machine.next_deadline() {
-                tokio::time::sleep_until(state.origin + Duration::from_millis(at_ms)).await;
-            } else {
-                return Some(state.machine.result(goal).expect("an idle machine has a result"));
-            }
+        let ending = Arc::clone(&shared.transactions.ending).try_read_owned();
+        let ended = shared.client.run(move || async move {
+            let (state, _ending) = (self.state_mut(), ending);
+            let Some(producer) = &mut state.producer else { return Ok(None) };
+            let result = match outcome {
+                Outcome::Commit => producer.commit().await,
+                Outcome::Abort => producer.abort().await,
+            };
+            state.is_commit_pending = matches!(result, Err(TransactionError::CommitPending(_)));
+            Ok(Some(result))
+        });
+        async move {
+            let code = match ended.await {
+                Ok(None) => return Err(EngineError::Stopped),
+                Ok(Some(Ok(()))) => return Ok(()),
+                Ok(Some(Err(error))) if error.is_outcome_unknown() => code_in(&error),
+                Ok(Some(Err(error))) => return Err(failed(shared, &error)),
+                // The client's thread may have ended in the middle of the commit.
+                Err(_) if outcome == Outcome::Commit => ResponseError::UnknownServerError,
+                Err(error) => return Err(shared.client_error(&error)),
+            };
+            Err(EngineError::CommitUnknown { code })
         }
     }
 }
 
-pub(super) fn is_fenced(error: &EngineError) -> bool {
-    error.code() == ResponseError::ProducerFenced
+/// Converts an error after which the transaction is certainly not committed.
+pub(super) fn failed(shared: &Shared, error: &TransactionError) -> EngineError {
+    shared.refused_or_stopped(code_in(error), error)
+}
+
+fn code_in(error: &TransactionError) -> ResponseError {
+    error.cause().map_or(ResponseError::InvalidTxnState, code_of)
+}
+
+/// The error code that stands for a failure of the producer.
+pub(super) fn code_of(cause: &TransactionCause) -> ResponseError {
+    use ProduceError as P;
+    match cause {
+        TransactionCause::Fenced => ResponseError::ProducerFenced,
+        TransactionCause::Request(error) => admin_client::code_of(error),
+        TransactionCause::Record(P::Refused(code)) => *code,
+        TransactionCause::Record(P::UnknownPartition) => ResponseError::UnknownTopicOrPartition,
+        _ => ResponseError::RequestTimedOut,
+    }
 }

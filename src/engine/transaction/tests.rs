@@ -7,11 +7,11 @@ use actix::System;
 use futures_util::future::try_join_all;
 use futures_util::{FutureExt, StreamExt, TryStreamExt};
 use kafka_protocol::error::ResponseError;
-use ottla_client::IsolationLevel;
+use ottla_client::{Compression, IsolationLevel};
 
 use super::*;
 use crate::engine::cluster_tests::{collector, receive, text_of};
-use crate::engine::{Acks, ReadOptions, StartAt};
+use crate::engine::{Acks, NewTopic, ReadOptions, StartAt};
 
 const MINUTE: Duration = Duration::from_secs(60);
 
@@ -140,6 +140,44 @@ fn a_failed_or_cancelled_call_keeps_the_rest_of_the_transaction_from_being_commi
         );
 
         write(engine, "t", "kept").await.commit().await.unwrap();
+        assert_eq!(values(engine, "t", 1).await, ["kept"]);
+    });
+}
+
+#[test]
+fn an_append_in_a_transaction_keeps_its_compression_and_reports_like_any_other() {
+    with_engine(async |engine| {
+        let topic = NewTopic::new("t").config("message.timestamp.type", "LogAppendTime");
+        engine.admin().create_topic(topic).await.unwrap();
+        // Only when compressed does this fit into max.message.bytes.
+        let large: Batch = std::iter::repeat_n([0; 100_000], 20).collect();
+        let (topic, small) = (engine.topic("t"), large.clone().compressed(Compression::Lz4));
+        let transaction = engine.transaction().await.unwrap();
+        let batches = [Batch::value("plain"), small.clone(), small.sealed()];
+        let appended =
+            try_join_all(batches.map(|it| transaction.append(&topic, it))).await.unwrap();
+        let offsets = appended.iter().map(|it| (it.first_offset.0, it.last_offset.0));
+        assert_eq!(Vec::from_iter(offsets), [(0, 0), (1, 20), (21, 40)]);
+        assert!(appended.iter().all(|it| it.log_append_time.is_some()));
+        let other = transaction.append(&engine.topic("other"), Batch::value("v")).await.unwrap();
+        assert_eq!(other.log_append_time, None);
+        let error = transaction.append(&topic, large).await.unwrap_err();
+        assert!(error.to_string().contains("exceed max.message.bytes of t"), "{error}");
+
+        let transaction = engine.transaction().await.unwrap();
+        let error = transaction.append(&topic, Batch::encoded("no batch".into())).await;
+        assert_eq!(error.unwrap_err().code(), ResponseError::InvalidRecord);
+    });
+}
+
+#[test]
+fn a_begin_whose_future_is_dropped_leaves_the_producer_usable() {
+    with_engine(async |engine| {
+        let producer = engine.transactional_producer("id", MINUTE).await.unwrap();
+        drop(producer.begin().now_or_never());
+        let transaction = producer.begin().await.unwrap();
+        transaction.append(&engine.topic("t"), Batch::value("kept")).await.unwrap();
+        transaction.commit().await.unwrap();
         assert_eq!(values(engine, "t", 1).await, ["kept"]);
     });
 }

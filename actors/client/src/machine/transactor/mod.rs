@@ -1,5 +1,5 @@
 //! The state machine of a transactional producer: which request goes to a coordinator next, and
-//! what its response means for the transaction. The producer actor and the embedded engine run it.
+//! what its response means for the transaction. The producer actor runs it.
 //!
 //! ```text
 //!                      ┌─ on_commit ─► Committing ─┐
