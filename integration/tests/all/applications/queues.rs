@@ -66,11 +66,15 @@ pub(super) async fn failures_are_released_or_rejected(client: Client) -> Handler
     worker.caught_up().await?;
     worker.stop().await?;
     let status = worker.status();
-    // On Kafka it is the worker that gives up on the job that never succeeds.
-    assert!(
-        matches!((status.handled, status.failed, status.restarts), (29, 2 | 3, 1)),
-        "{status:?}"
-    );
+    assert_eq!((status.handled, status.restarts), (29, 1));
+    let (admin, topics) = (client.admin().await?, ["app.jobs".to_owned()]);
+    let settings = admin.describe_configs(ResourceKind::Topic, &topics, false).await?;
+    if settings.iter().flatten().flatten().any(|it| it.name.starts_with("ottla.")) {
+        assert_eq!(status.failed, 2);
+    } else {
+        // On Kafka it is the worker that gives up on the job that never succeeds.
+        assert!(matches!(status.failed, 2 | 3), "{status:?}");
+    }
     let letters = read_all(&client.topic::<Vec<u8>, ()>("dlq.app.jobs")).await?;
     let keys = BTreeSet::from_iter(letters.iter().map(|it| it.key.as_slice()));
     assert_eq!(keys, [&[0, 0, 0, 0], &[0, 0, 0, 30], &b"no number"[..]].into());
