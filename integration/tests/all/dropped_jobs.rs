@@ -232,7 +232,7 @@ async fn check_engine_readers(engine: &Engine) -> HandlerResult {
 #[ignore = "gate"]
 async fn rust_readers_stop_before_dropped_jobs_unless_they_began_later() -> HandlerResult {
     let engine =
-        SETTINGS.iter().fold(Engine::ephemeral(), |it, (key, value)| it.config(key, value));
+        SETTINGS.iter().fold(Engine::ephemeral(), |it, (key, value)| it.config(*key, value));
     let engine = engine.start().await?;
     let (site, client) = (Site(engine.listeners()[0].bound.port()), engine.client());
     let test = async {
