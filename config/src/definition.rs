@@ -156,7 +156,7 @@ pub enum Scope {
 pub enum Standing {
     /// Ottla acts on the key.
     Honoured,
-    /// A Kafka 4.3 key that Ottla validates but does not act on. Holds the notice that is logged
+    /// A Kafka 4.4 key that Ottla validates but does not act on. Holds the notice that is logged
     /// when the key is set.
     Noted(&'static str),
     /// A key of older Kafka releases that has no effect. Holds the notice that is logged when the

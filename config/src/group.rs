@@ -100,6 +100,14 @@ pub fn group_number(settings: &Settings, overrides: &Overrides, key: &str) -> Op
     Some(bound(settings, key, "max").map_or(number, |max| number.min(max.value)))
 }
 
+/// Like [`group_number`], for a list. It is empty unless it is set.
+#[must_use]
+pub fn group_list(settings: &Settings, overrides: &Overrides, key: &str) -> Vec<String> {
+    let text = own(overrides, key).or_else(|| settings.get(&format!("group.{key}")));
+    let items = text.unwrap_or_default().split(',').map(str::trim);
+    items.filter(|item| !item.is_empty()).map(str::to_owned).collect()
+}
+
 fn effective(settings: &Settings, overrides: &Overrides, key: &str) -> i64 {
     group_number(settings, overrides, key).or_else(|| default(key).parse().ok()).unwrap_or(0)
 }
@@ -270,12 +278,10 @@ pub fn accepts_dead_letters(topic: &Overrides) -> bool {
     Holder::Topic.is_on(topic, DEAD_LETTER_ENABLE)
 }
 
-/// Whether `key` is a setting of queues that neither Kafka 4.3 nor earlier releases of Ottla know.
+/// Whether `key` is a setting of queues that Kafka does not know.
 #[must_use]
 pub fn is_queue_extension(key: &str) -> bool {
-    [DELAYED_DELIVERY, MAX_EXPIRED_BYTES].contains(&key)
-        || key.starts_with(OWN_PREFIX)
-        || key.starts_with("errors.deadletterqueue.")
+    [DELAYED_DELIVERY, MAX_EXPIRED_BYTES].contains(&key) || key.starts_with(OWN_PREFIX)
 }
 
 #[cfg(test)]

@@ -377,7 +377,7 @@ fn the_files_that_kafka_ships_start_it() {
         ("2.3", include_str!("../fixtures/kafka-2.3.properties")),
         ("3.9 with ZooKeeper", include_str!("../fixtures/kafka-3.9-zookeeper.properties")),
         ("3.9 with KRaft", include_str!("../fixtures/kafka-3.9-kraft.properties")),
-        ("4.3", include_str!("../fixtures/kafka-4.3.properties")),
+        ("4.4", include_str!("../fixtures/kafka-4.4.properties")),
     ] {
         let loaded = load(text, &[], &[]).unwrap_or_else(|error| panic!("{name}: {error}"));
         assert_eq!(loaded.settings.listeners.len(), 1, "{name}");

@@ -1,4 +1,4 @@
-//! Tests of the table against the definitions of Kafka 4.3 and older releases.
+//! Tests of the table against the definitions of Kafka 4.4 and older releases.
 
 use super::*;
 use crate::definition::{Importance, Standing, Update};
@@ -28,9 +28,9 @@ const OWN_DEFAULTS: [&str; 6] = [
 
 #[test]
 fn every_kafka_key_has_kafkas_definition() {
-    let golden = include_str!("../fixtures/kafka-4.3-definitions.tsv");
+    let golden = include_str!("../fixtures/kafka-4.4-definitions.tsv");
     let lines: Vec<_> = golden.lines().filter(|line| !line.starts_with('#')).collect();
-    assert_eq!(lines.len(), 422);
+    assert_eq!(lines.len(), 455);
     for line in lines {
         let fields: Vec<_> = line.split('\t').collect();
         let [of, name, kind, default, importance, update, internal] = fields[..] else {

@@ -11,6 +11,8 @@ const COPY_DISABLE: &str = "remote.log.copy.disable";
 
 /// The local retention that stands for the total one.
 const AS_TOTAL: i64 = -2;
+/// The copy lag that stands for the local retention.
+const AS_LOCAL: i64 = -1;
 
 /// The effective tiering settings of one topic.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -22,6 +24,10 @@ pub struct TieringConfig {
     pub local_retention_ms: i64,
     /// How many bytes of a partition stay on each broker; -1 means no limit.
     pub local_retention_bytes: i64,
+    /// The age at which a closed segment is due for copying (KIP-1241); -1 means none.
+    pub copy_lag_ms: i64,
+    /// How many newer bytes make a closed segment due for copying; -1 means that none do.
+    pub copy_lag_bytes: i64,
 }
 
 impl TieringConfig {
@@ -33,10 +39,18 @@ impl TieringConfig {
             AS_TOTAL => read::<i64>(settings, overrides, total),
             limit => limit,
         };
+        let local_retention_ms = retention("local.retention.ms", "retention.ms");
+        let local_retention_bytes = retention("local.retention.bytes", "retention.bytes");
+        let lag = |key, local| match read::<i64>(settings, overrides, key) {
+            AS_LOCAL => local,
+            lag => lag,
+        };
         Self {
             copies: settings.is_tiering_enabled() && is_on(ENABLE) && !is_on(COPY_DISABLE),
-            local_retention_ms: retention("local.retention.ms", "retention.ms"),
-            local_retention_bytes: retention("local.retention.bytes", "retention.bytes"),
+            local_retention_ms,
+            local_retention_bytes,
+            copy_lag_ms: lag("remote.copy.lag.ms", local_retention_ms),
+            copy_lag_bytes: lag("remote.copy.lag.bytes", local_retention_bytes),
         }
     }
 }
@@ -81,6 +95,17 @@ pub fn validate_tiering(
         };
         let local_key = format!("local.{key}");
         return Err(SettingError::conflict(local_key.as_str(), local.to_string(), reason));
+    }
+    let lags = [
+        ("ms", tiering.copy_lag_ms, tiering.local_retention_ms),
+        ("bytes", tiering.copy_lag_bytes, tiering.local_retention_bytes),
+    ];
+    for (unit, lag, local) in lags {
+        if (0..lag).contains(&local) {
+            let key = format!("remote.copy.lag.{unit}");
+            let reason = format!("{key} exceeds local.retention.{unit}, which is {local}");
+            return Err(SettingError::conflict(key.as_str(), lag.to_string(), reason));
+        }
     }
     Ok(())
 }

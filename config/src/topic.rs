@@ -117,6 +117,7 @@ topic_config! {
     flush_ms: i64 = "flush.ms",
     index_interval_bytes: i32 = "index.interval.bytes",
     max_compaction_lag_ms: i64 = "max.compaction.lag.ms",
+    max_decompressed_message_bytes: i32 = "max.decompressed.message.bytes",
     max_message_bytes: i32 = "max.message.bytes",
     message_timestamp_after_max_ms: i64 = "message.timestamp.after.max.ms",
     message_timestamp_before_max_ms: i64 = "message.timestamp.before.max.ms",

@@ -64,6 +64,9 @@ fn tiering_needs_a_bucket_and_consistent_retention() {
         |pairs: &[(&str, &str)]| crate::validate_tiering(&settings, &own(pairs), &own(&[])).is_ok();
     assert!(accepts(&[on, ("local.retention.ms", "5"), ("retention.ms", "-1")]));
     assert!(accepts(&[on, ("remote.log.copy.disable", "true")]));
+    assert!(accepts(&[on, ("local.retention.ms", "5"), ("remote.copy.lag.ms", "5")]));
+    assert!(!accepts(&[on, ("local.retention.ms", "5"), ("remote.copy.lag.ms", "6")]));
+    assert!(!accepts(&[on, ("retention.bytes", "5"), ("remote.copy.lag.bytes", "6")]));
     assert!(!accepts(&[on, ("cleanup.policy", "compact,delete")]));
     assert!(!accepts(&[on, ("local.retention.ms", "-1")]));
     assert!(!accepts(&[on, ("local.retention.bytes", "6"), ("retention.bytes", "5")]));

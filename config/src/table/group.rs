@@ -127,6 +127,15 @@ pub(super) static KEYS: &[&[Definition]] = &[
         .at_least(0)
         .cluster_wide(),
         key(
+            "group.consumer.assignor.offload.enable",
+            Kind::Boolean,
+            "Whether assignments are computed on a background thread.",
+        )
+        .default("true")
+        .cluster_wide()
+        .internal()
+        .noted(ONE_THREAD_A_CORE),
+        key(
             "group.consumer.assignors",
             Kind::List,
             "Broker-side assignors available to consumer groups.",

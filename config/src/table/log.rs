@@ -282,6 +282,14 @@ pub(super) static KEYS: &[&[Definition]] = &[
         )
         .default("2000")
         .at_least(1),
+        key(
+            "max.decompressed.message.bytes",
+            Kind::Int,
+            "Size limit for a produced record in a compressed batch, after decompression.",
+        )
+        .default("2147483639")
+        .between(1, 2_147_483_639)
+        .cluster_wide(),
         key("message.max.bytes", Kind::Int, "Size limit for a record batch, after compression.")
             .default("1048588")
             .at_least(0)

@@ -1,10 +1,11 @@
 //! Keys about share groups (KIP-932) and streams groups (KIP-1071).
 
-use super::notes::{NO_JAVA, NOTHING_TO_SWEEP, ONE_THREAD_A_CORE};
+use super::notes::{NO_JAVA, NO_WARM_UP, NOTHING_TO_SWEEP, ONE_THREAD_A_CORE};
 use crate::definition::{Definition, Kind, MayBeEmpty, Rule, key};
 
 /// The longest record lock: 12 hours, where Kafka allows one.
 const MAX_LOCK_MS: i64 = 43_200_000;
+const STICKY_CLASS: &str = "org.apache.kafka.coordinator.group.streams.assignor.StickyTaskAssignor";
 const COMPACTED: &str = "no effect; the share state topic is compacted.";
 
 pub(super) static KEYS: &[&[Definition]] = &[&[
@@ -30,6 +31,15 @@ pub(super) static KEYS: &[&[Definition]] = &[&[
     .default("1000")
     .at_least(0)
     .cluster_wide(),
+    key(
+        "group.share.assignor.offload.enable",
+        Kind::Boolean,
+        "Whether assignments are computed on a background thread.",
+    )
+    .default("true")
+    .cluster_wide()
+    .internal()
+    .noted(ONE_THREAD_A_CORE),
     key("group.share.assignors", Kind::List, "The assignors a share group can use.")
         .default("simple")
         .rule(Rule::Members(&[], MayBeEmpty::No))
@@ -41,6 +51,14 @@ pub(super) static KEYS: &[&[Definition]] = &[&[
     )
     .default("5")
     .between(2, 10),
+    key(
+        "group.share.dlq.manager.class.name",
+        Kind::String,
+        "The Java class that writes dead letters.",
+    )
+    .default("org.apache.kafka.server.share.dlq.DefaultShareGroupDLQManager")
+    .internal()
+    .noted(NO_JAVA),
     key(
         "group.share.heartbeat.interval.ms",
         Kind::Int,
@@ -178,6 +196,14 @@ pub(super) static KEYS: &[&[Definition]] = &[&[
     .default("45000")
     .at_least(1),
     key(
+        "group.streams.acceptable.recovery.lag",
+        Kind::Long,
+        "The changelog lag at which a member counts its warm-up task as caught up.",
+    )
+    .default("10000")
+    .at_least(0)
+    .internal(),
+    key(
         "group.streams.assignment.interval.ms",
         Kind::Int,
         "Minimum delay between two assignments of a streams group, if set.",
@@ -185,6 +211,18 @@ pub(super) static KEYS: &[&[Definition]] = &[&[
     .default("1000")
     .at_least(0)
     .cluster_wide(),
+    key(
+        "group.streams.assignor.offload.enable",
+        Kind::Boolean,
+        "Whether assignments are computed on a background thread.",
+    )
+    .default("true")
+    .cluster_wide()
+    .internal()
+    .noted(ONE_THREAD_A_CORE),
+    key("group.streams.assignors", Kind::List, "The task assignors of streams groups.")
+        .default("sticky")
+        .rule(Rule::Members(&["sticky", STICKY_CLASS], MayBeEmpty::No)),
     key(
         "group.streams.heartbeat.interval.ms",
         Kind::Int,
@@ -231,6 +269,15 @@ pub(super) static KEYS: &[&[Definition]] = &[&[
     .default("2")
     .at_least(0),
     key(
+        "group.streams.max.warmup.replicas",
+        Kind::Int,
+        "The most warm-up tasks a streams group may set.",
+    )
+    .default("20")
+    .at_least(0)
+    .internal()
+    .noted(NO_WARM_UP),
+    key(
         "group.streams.min.assignment.interval.ms",
         Kind::Int,
         "The smallest assignment interval a streams group may set.",
@@ -252,6 +299,14 @@ pub(super) static KEYS: &[&[Definition]] = &[&[
     .default("45000")
     .at_least(1),
     key(
+        "group.streams.min.task.offset.interval.ms",
+        Kind::Int,
+        "The smallest task offset interval a streams group may set.",
+    )
+    .default("15000")
+    .at_least(1)
+    .internal(),
+    key(
         "group.streams.num.standby.replicas",
         Kind::Int,
         "How many standby replicas each task has.",
@@ -259,12 +314,43 @@ pub(super) static KEYS: &[&[Definition]] = &[&[
     .default("0")
     .at_least(0),
     key(
+        "group.streams.num.warmup.replicas",
+        Kind::Int,
+        "How many warm-up tasks a streams group may have.",
+    )
+    .default("2")
+    .at_least(0)
+    .internal()
+    .noted(NO_WARM_UP),
+    key(
+        "group.streams.rack.aware.assignment.tags",
+        Kind::List,
+        "The client tags that members of a streams group are warned to set.",
+    )
+    .default("")
+    .rule(Rule::Members(&[], MayBeEmpty::Yes))
+    .low(),
+    key(
         "group.streams.session.timeout.ms",
         Kind::Int,
         "How long a streams group member may miss heartbeats before it is removed.",
     )
     .default("45000")
     .at_least(1),
+    key(
+        "group.streams.task.offset.interval.ms",
+        Kind::Int,
+        "How often members of a streams group report the offsets of their state.",
+    )
+    .default("60000")
+    .at_least(1)
+    .internal(),
+    key(
+        "group.streams.topology.description.plugin.class",
+        Kind::Class,
+        "The Java class that stores descriptions of topologies.",
+    )
+    .noted(NO_JAVA),
     key(
         "share.coordinator.append.linger.ms",
         Kind::Int,

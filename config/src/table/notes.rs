@@ -18,6 +18,7 @@ pub(super) const OWN_SNAPSHOTS: &str =
 pub(crate) const NO_JAVA: &str = "no effect; Ottla runs no Java classes.";
 pub(super) const ONE_THREAD_A_CORE: &str =
     "no effect; Ottla runs one thread per core, see ottla.cores.";
+pub(super) const NO_WARM_UP: &str = "no effect; as in Kafka 4.4, no warm-up tasks are assigned.";
 pub(super) const TWO_MOVES: &str = "no effect; two replicas are copied at a time.";
 pub(super) const NO_SAMPLES: &str =
     "no effect; the limit is enforced continuously, without sampling.";

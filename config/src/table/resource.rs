@@ -1,6 +1,6 @@
 //! Keys of groups, clients, addresses, metrics subscriptions, and replication quotas.
 
-use super::notes::NO_REPORTERS;
+use super::notes::{NO_REPORTERS, NO_WARM_UP, ONE_THREAD_A_CORE};
 use crate::definition::{Definition, Kind, MayBeEmpty, Rule, Scope, key, same};
 
 pub(super) static KEYS: &[Definition] = &[
@@ -70,6 +70,16 @@ pub(super) static KEYS: &[Definition] = &[
     .scope(Scope::Group)
     .synonyms(&[same("group.consumer.assignment.interval.ms")]),
     key(
+        "consumer.assignor.offload.enable",
+        Kind::Boolean,
+        "Whether assignments are computed on a background thread.",
+    )
+    .default("true")
+    .internal()
+    .scope(Scope::Group)
+    .synonyms(&[same("group.consumer.assignor.offload.enable")])
+    .noted(ONE_THREAD_A_CORE),
+    key(
         "consumer.heartbeat.interval.ms",
         Kind::Int,
         "Heartbeat interval of the consumer group's members. If not set, the broker adapts it.",
@@ -129,6 +139,16 @@ pub(super) static KEYS: &[Definition] = &[
     .at_least(0)
     .scope(Scope::Group)
     .synonyms(&[same("group.share.assignment.interval.ms")]),
+    key(
+        "share.assignor.offload.enable",
+        Kind::Boolean,
+        "Whether assignments are computed on a background thread.",
+    )
+    .default("true")
+    .internal()
+    .scope(Scope::Group)
+    .synonyms(&[same("group.share.assignor.offload.enable")])
+    .noted(ONE_THREAD_A_CORE),
     key("share.auto.offset.reset", Kind::String, "Start position of a share group without state.")
         .default("latest")
         .rule(Rule::ShareOffsetReset)
@@ -186,6 +206,16 @@ pub(super) static KEYS: &[Definition] = &[
     .scope(Scope::Group)
     .synonyms(&[same("group.share.session.timeout.ms")]),
     key(
+        "streams.acceptable.recovery.lag",
+        Kind::Long,
+        "The changelog lag at which a member counts its warm-up task as caught up.",
+    )
+    .default("10000")
+    .at_least(0)
+    .internal()
+    .scope(Scope::Group)
+    .synonyms(&[same("group.streams.acceptable.recovery.lag")]),
+    key(
         "streams.assignment.interval.ms",
         Kind::Int,
         "Minimum delay between two assignments of the streams group, if set.",
@@ -194,6 +224,19 @@ pub(super) static KEYS: &[Definition] = &[
     .at_least(0)
     .scope(Scope::Group)
     .synonyms(&[same("group.streams.assignment.interval.ms")]),
+    key("streams.assignor.name", Kind::String, "The task assignor of the streams group.")
+        .rule(Rule::OneOf(&["sticky"]))
+        .scope(Scope::Group),
+    key(
+        "streams.assignor.offload.enable",
+        Kind::Boolean,
+        "Whether assignments are computed on a background thread.",
+    )
+    .default("true")
+    .internal()
+    .scope(Scope::Group)
+    .synonyms(&[same("group.streams.assignor.offload.enable")])
+    .noted(ONE_THREAD_A_CORE),
     key(
         "streams.heartbeat.interval.ms",
         Kind::Int,
@@ -218,6 +261,27 @@ pub(super) static KEYS: &[Definition] = &[
         .scope(Scope::Group)
         .synonyms(&[same("group.streams.num.standby.replicas")]),
     key(
+        "streams.num.warmup.replicas",
+        Kind::Int,
+        "How many warm-up tasks a streams group may have.",
+    )
+    .default("2")
+    .at_least(0)
+    .internal()
+    .noted(NO_WARM_UP)
+    .scope(Scope::Group)
+    .synonyms(&[same("group.streams.num.warmup.replicas")]),
+    key(
+        "streams.rack.aware.assignment.tags",
+        Kind::List,
+        "The client tags that members of a streams group are warned to set.",
+    )
+    .default("")
+    .rule(Rule::Members(&[], MayBeEmpty::Yes))
+    .low()
+    .scope(Scope::Group)
+    .synonyms(&[same("group.streams.rack.aware.assignment.tags")]),
+    key(
         "streams.session.timeout.ms",
         Kind::Int,
         "How long a member of the streams group may miss heartbeats before it is removed.",
@@ -226,6 +290,16 @@ pub(super) static KEYS: &[Definition] = &[
     .at_least(1)
     .scope(Scope::Group)
     .synonyms(&[same("group.streams.session.timeout.ms")]),
+    key(
+        "streams.task.offset.interval.ms",
+        Kind::Int,
+        "How often members of a streams group report the offsets of their state.",
+    )
+    .default("60000")
+    .at_least(1)
+    .internal()
+    .scope(Scope::Group)
+    .synonyms(&[same("group.streams.task.offset.interval.ms")]),
     key("interval.ms", Kind::Int, "How often clients push their metrics.")
         .default("300000")
         .scope(Scope::ClientMetrics)

@@ -54,14 +54,26 @@ pub(super) static KEYS: &[&[Definition]] = &[
             Kind::Password,
             "The client secret presented to the identity provider.",
         ),
+        key(
+            "sasl.oauthbearer.allow.unverified.audience",
+            Kind::Boolean,
+            "Whether any audience is accepted if none is expected.",
+        )
+        .default("false"),
+        key(
+            "sasl.oauthbearer.allow.unverified.issuer",
+            Kind::Boolean,
+            "Whether any issuer is accepted if none is expected.",
+        )
+        .default("false"),
         key("sasl.oauthbearer.clock.skew.seconds", Kind::Int, "Tolerated clock skew.")
             .default("30")
             .low(),
         key("sasl.oauthbearer.expected.audience", Kind::List, "The accepted token audiences.")
             .default("")
             .rule(Rule::Members(&[], MayBeEmpty::Yes))
-            .low(),
-        key("sasl.oauthbearer.expected.issuer", Kind::String, "The required token issuer.").low(),
+            .high(),
+        key("sasl.oauthbearer.expected.issuer", Kind::String, "The required token issuer.").high(),
         key(
             "sasl.oauthbearer.jwks.endpoint.refresh.ms",
             Kind::Long,

@@ -18,6 +18,22 @@ const HONOURED: &[Definition] = &[
     .default("-2")
     .at_least(-2)
     .cluster_wide(),
+    key(
+        "log.remote.copy.lag.bytes",
+        Kind::Long,
+        "How many newer bytes make a closed segment due for tiering; -1 is the local retention.",
+    )
+    .default("-1")
+    .at_least(-1)
+    .cluster_wide(),
+    key(
+        "log.remote.copy.lag.ms",
+        Kind::Long,
+        "The age at which a closed segment is due for tiering; -1 is the local retention.",
+    )
+    .default("0")
+    .at_least(-1)
+    .cluster_wide(),
     key("remote.fetch.max.wait.ms", Kind::Int, "How long a fetch waits for tiered storage.")
         .default("500")
         .at_least(1)

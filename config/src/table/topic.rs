@@ -158,6 +158,15 @@ pub(super) static KEYS: &[Definition] = &[
     .at_least(1)
     .scope(Scope::Topic)
     .synonyms(&[same("log.cleaner.max.compaction.lag.ms")]),
+    key(
+        "max.decompressed.message.bytes",
+        Kind::Int,
+        "Size limit for a produced record in a compressed batch, after decompression.",
+    )
+    .default("2147483639")
+    .between(1, 2_147_483_639)
+    .scope(Scope::Topic)
+    .synonyms(&[same("max.decompressed.message.bytes")]),
     key("max.message.bytes", Kind::Int, "Size limit for a record batch, after compression.")
         .default("1048588")
         .at_least(0)
@@ -281,6 +290,24 @@ pub(super) static KEYS: &[Definition] = &[
     .scope(Scope::Topic)
     .synonyms(&[same("log.preallocate")])
     .noted(GROWING_FILES),
+    key(
+        "remote.copy.lag.bytes",
+        Kind::Long,
+        "How many newer bytes make a closed segment due for tiering; -1 is the local retention.",
+    )
+    .default("-1")
+    .at_least(-1)
+    .scope(Scope::Topic)
+    .synonyms(&[same("log.remote.copy.lag.bytes")]),
+    key(
+        "remote.copy.lag.ms",
+        Kind::Long,
+        "The age at which a closed segment is due for tiering; -1 is the local retention.",
+    )
+    .default("0")
+    .at_least(-1)
+    .scope(Scope::Topic)
+    .synonyms(&[same("log.remote.copy.lag.ms")]),
     key("remote.log.copy.disable", Kind::Boolean, "Whether copying to tiered storage is stopped.")
         .default("false")
         .scope(Scope::Topic),

@@ -194,9 +194,15 @@ impl ListenerSettings<'_> {
         let audiences = audiences.split(',').map(str::trim).filter(|it| !it.is_empty());
         let skew = self.number::<u32>(of, "sasl.oauthbearer.clock.skew.seconds")?;
         let subject = self.value(of, "sasl.oauthbearer.sub.claim.name");
+        let may_lack = |claim: &str| {
+            let value = self.value(of, &format!("sasl.oauthbearer.allow.unverified.{claim}"));
+            value.is_some_and(|it| it.trim().eq_ignore_ascii_case("true"))
+        };
+        let issuer = self.required("sasl.oauthbearer.expected.issuer", risk);
+        let audiences: Vec<_> = audiences.map(str::to_owned).collect();
         Ok(TokenRules {
-            issuer: self.required("sasl.oauthbearer.expected.issuer", risk)?,
-            audiences: audiences.map(str::to_owned).collect(),
+            issuer: if may_lack("issuer") { issuer.ok() } else { Some(issuer?) },
+            audiences: (!audiences.is_empty() || !may_lack("audience")).then_some(audiences),
             subject_claim: subject.as_deref().unwrap_or("sub").trim().to_owned(),
             clock_skew_ms: i64::from(skew.unwrap_or(30)) * 1000,
         })

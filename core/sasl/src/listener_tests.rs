@@ -52,6 +52,20 @@ fn what_cannot_be_honoured_is_refused_by_name() {
 }
 
 #[test]
+fn a_claim_is_unverified_only_if_that_is_allowed_and_no_value_is_expected() {
+    let checked = |changes: &[&str]| {
+        let changes: Vec<_> = changes.iter().map(|it| format!("sasl.oauthbearer.{it}")).collect();
+        let lines = format!("{ENABLED}=OAUTHBEARER\n{OAUTH}\n{}", changes.join("\n"));
+        let rules = server(&lines, "").unwrap().token_rules.unwrap();
+        [rules.issuer.is_some(), rules.audiences.is_some()]
+    };
+    let [issuer, audience] = ["allow.unverified.issuer=true", "allow.unverified.audience=true"];
+    assert_eq!(checked(&[issuer, audience]), [true, true]);
+    assert_eq!(checked(&[issuer, "expected.issuer=", "expected.audience="]), [false, true]);
+    assert_eq!(checked(&[audience, "expected.audience="]), [true, false]);
+}
+
+#[test]
 fn clients_use_the_names_of_java_or_librdkafka() {
     let java = format!("sasl.mechanism=SCRAM-SHA-512\n{JAAS}={SCRAM} required username=a");
     for (lines, user) in [

@@ -90,7 +90,7 @@ fn token() -> String {
 }
 
 fn token_is_valid(token: &str) -> bool {
-    let (issuer, audiences) = ("idp".to_owned(), vec!["kafka".to_owned()]);
+    let (issuer, audiences) = (Some("idp".to_owned()), Some(vec!["kafka".to_owned()]));
     let rules = TokenRules { issuer, audiences, subject_claim: "sub".to_owned(), clock_skew_ms: 0 };
     rules.validate(token, &key_set(), 0).is_ok()
 }

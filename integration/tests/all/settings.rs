@@ -120,7 +120,7 @@ fn start_on(file: &Path, dir: &Path, zookeeper: Option<String>) -> String {
 fn files_of_every_release_start_a_broker() {
     let fixtures = binary::workspace_dir().join("config/fixtures");
     let server = ottla_integration::ZooKeeperProcess::start();
-    for name in ["1.0", "2.3", "3.9-zookeeper", "3.9-kraft", "4.3"] {
+    for name in ["1.0", "2.3", "3.9-zookeeper", "3.9-kraft", "4.4"] {
         let dir = tempfile::tempdir().expect("a directory");
         let file = fixtures.join(format!("kafka-{name}.properties"));
         let old = fs::read_to_string(&file).expect("a file").contains("zookeeper.connect=");

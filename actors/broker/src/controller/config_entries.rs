@@ -140,7 +140,7 @@ fn broker_layers(settings: &Settings, name: &str, sensitive: bool) -> Vec<Synony
         .collect()
 }
 
-/// Keys that Kafka 4.3 rejects are listed only if set, because tools copy described settings to it.
+/// Keys that Kafka rejects are listed only if set, because tools copy described settings to it.
 fn is_listed(key: &str, overrides: &BTreeMap<String, String>) -> bool {
     let is_own = SchemaRules::has_key(key)
         || is_queue_extension(key)
@@ -260,9 +260,6 @@ pub(crate) fn broker_entries(settings: &Settings) -> Vec<Entry> {
         // In Kafka these belong to the authorizer, not to the broker.
         let is_foreign =
             ["super.users", "allow.everyone.if.no.acl.found"].contains(&definition.name);
-        if is_queue_extension(definition.name) {
-            return settings.values().given(definition.name).is_some();
-        }
         current && !definition.internal && !is_foreign && !definition.name.starts_with("ottla.")
     });
     let mut names: BTreeSet<&str> = known.map(|definition| definition.name).collect();
@@ -305,7 +302,9 @@ pub(crate) fn resource_entries(
         _ => (Holder::ClientMetrics, source::DYNAMIC_CLIENT_METRICS),
     };
     let keys = ottla_config::resource_definitions().iter().filter(|it| it.scope == scope);
-    let keys = keys.filter(|it| is_listed(it.name, overrides));
+    let keys = keys.filter(|it| {
+        overrides.contains_key(it.name) || !it.internal && is_listed(it.name, overrides)
+    });
     keys.map(|definition| {
         let (layer, own) = own_layer(holder, overrides, definition.name, own_source);
         let below = match (scope, definition.synonyms.first()) {

@@ -154,6 +154,7 @@ impl PartitionSpec {
         log.tiered = Some(range);
         log.retention_ms = config.local_retention_ms;
         log.retention_bytes = config.local_retention_bytes;
+        (log.copy_lag_ms, log.copy_lag_bytes) = (config.copy_lag_ms, config.copy_lag_bytes);
         self.max_waiting_bytes = log.max_expired_bytes.take();
         log.restored_ms = None;
         // The brokers' default policy may have changed since the topic's settings were validated.
@@ -197,6 +198,8 @@ fn log_config(topic: &TopicConfig, fsync: bool) -> LogConfig {
         max_expired_bytes: None,
         restored_ms: None,
         tiered: None,
+        copy_lag_ms: 0,
+        copy_lag_bytes: 0,
         file_delete_delay_ms: positive(topic.file_delete_delay_ms),
         flush_messages: positive(topic.flush_messages),
         flush_ms: positive(topic.flush_ms),
@@ -228,6 +231,7 @@ fn validation_rules(topic: &TopicConfig, checks_delays: bool) -> ValidationRules
     ValidationRules {
         checks_delays,
         max_message_bytes: usize::try_from(topic.max_message_bytes).unwrap_or(0),
+        max_record_bytes: usize::try_from(topic.max_decompressed_message_bytes).unwrap_or(0),
         compacted: topic.cleanup_policy.compact,
         timestamp_type,
         timestamp_before_max_ms: topic.message_timestamp_before_max_ms,

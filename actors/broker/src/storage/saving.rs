@@ -64,7 +64,7 @@ impl Holds {
 /// What the plan of an upload needs to know about a log, besides its offsets.
 pub(crate) struct LogSummary {
     pub(crate) bytes: u64,
-    /// The end of the closed segments that are below the high watermark.
+    /// The end of the closed segments that are below the high watermark and due for tiering.
     pub(crate) closed_end: Offset,
     /// The end of the last damaged range; 0 if there is none.
     pub(crate) damage_end: Offset,
@@ -118,13 +118,17 @@ impl StorageActor {
         let Some(slot) = self.slots.get_mut(id) else { return };
         let log = &mut slot.log;
         match query {
-            UploadQuery::Summary(reply) => reply.send(Ok(LogSummary {
-                bytes: log.log().size_in_bytes(),
-                closed_end: log.log().segment_base(slot.high_watermark.get().unwrap_or_default()),
-                damage_end: log.log().damage().last().map_or(Offset::ZERO, |it| it.offsets.end),
-                expired: log.expired(),
-                epochs: log.epochs().clone(),
-            })),
+            UploadQuery::Summary(reply) => {
+                let high = slot.high_watermark.get().unwrap_or_default();
+                let due = log.copy_lag_start(ottla_runtime::now()).map_or(high, |it| it.min(high));
+                reply.send(Ok(LogSummary {
+                    bytes: log.log().size_in_bytes(),
+                    closed_end: log.log().segment_base(due),
+                    damage_end: log.log().damage().last().map_or(Offset::ZERO, |it| it.offsets.end),
+                    expired: log.expired(),
+                    epochs: log.epochs().clone(),
+                }));
+            }
             UploadQuery::TieredHistory { end, reply } => reply.send(Ok(log.tiered_history(end))),
             UploadQuery::BytesBelow { end, reply } => {
                 let bytes = log.bytes_below(end);

@@ -17,12 +17,15 @@ pub struct Wait {
 }
 
 impl Wait {
-    /// Returns `None` if all closed segments are below `tiered_end`.
+    /// Returns `None` if all closed segments that are due are below `tiered_end`.
     #[must_use]
     pub fn of(tiered_end: Offset, local: &LocalTier, saved: Option<&SavedLog>) -> Option<Self> {
         let (_, closed) = local.segments.split_last()?;
         let covered = tiered_end.max(local.start);
         let end = closed.iter().map(|it| it.end_offset).find(|end| *end > covered)?;
+        if local.copy_lag_start.is_some_and(|start| start < end) {
+            return None;
+        }
         let stages = [
             (local.high_watermark, "its records are not replicated"),
             (saved.map_or(Offset::ZERO, |it| it.end), "its records are not uploaded"),
@@ -77,6 +80,8 @@ mod tests {
         };
         let segments = vec![segment(0), segment(10)];
         let local = LocalTier { segments, high_watermark: Offset(20), ..LocalTier::default() };
+        let lagging = LocalTier { copy_lag_start: Some(Offset(0)), ..local.clone() };
+        assert_eq!(Wait::of(Offset(0), &lagging, None), None);
         let mut waiting = Waiting::default();
         let mut round = |now_ms, stable, tiered_end| {
             let saved = SavedLog { end: Offset(20), stable: Offset(stable), ..SavedLog::default() };

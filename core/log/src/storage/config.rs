@@ -26,6 +26,10 @@ pub struct LogConfig {
     /// The tiered range. With one, the two retention settings are the local ones, and delete
     /// nothing beyond its end.
     pub tiered: Option<TieredRange>,
+    /// The age at which a closed segment of a tiered log is due for copying; -1 means none.
+    pub copy_lag_ms: i64,
+    /// How many newer bytes make such a segment due; -1 means that none do.
+    pub copy_lag_bytes: i64,
     /// `file.delete.delay.ms`: how long a deleted segment's files remain.
     pub file_delete_delay_ms: u64,
     /// `flush.messages`: the number of records after which a flush is due.
@@ -81,6 +85,8 @@ impl Default for LogConfig {
             max_expired_bytes: None,
             restored_ms: None,
             tiered: None,
+            copy_lag_ms: 0,
+            copy_lag_bytes: 0,
             file_delete_delay_ms: 60_000,
             flush_messages: u64::MAX,
             flush_ms: u64::MAX,

@@ -195,8 +195,8 @@ impl IdTokenRules {
         let bare = self.issuer.split_once("://").map(|(_, rest)| rest);
         let bare = bare.filter(|bare| claims.get("iss").is_some_and(|it| it == bare));
         let rules = TokenRules {
-            issuer: bare.unwrap_or(&self.issuer).to_owned(),
-            audiences: vec![audience.to_owned()],
+            issuer: Some(bare.unwrap_or(&self.issuer).to_owned()),
+            audiences: Some(vec![audience.to_owned()]),
             subject_claim: self.user_claim.clone(),
             clock_skew_ms: self.clock_skew_ms,
         };

@@ -12,8 +12,8 @@ use crate::testing::{claims, key_set, sign};
 
 fn validate_with(keys: &KeySet, token: &str) -> Result<Claims, TokenError> {
     let rules = TokenRules {
-        issuer: "idp".into(),
-        audiences: vec!["other".into(), "kafka".into()],
+        issuer: Some("idp".into()),
+        audiences: Some(vec!["other".into(), "kafka".into()]),
         subject_claim: "sub".into(),
         clock_skew_ms: 30_000,
     };
@@ -44,8 +44,8 @@ fn every_claim_is_checked() {
 
 #[test]
 fn without_an_expected_audience_only_a_token_without_one_is_valid() {
-    let (issuer, subject_claim) = ("idp".into(), "sub".into());
-    let rules = TokenRules { issuer, audiences: Vec::new(), subject_claim, clock_skew_ms: 0 };
+    let (issuer, subject_claim) = (Some("idp".into()), "sub".into());
+    let rules = TokenRules { issuer, audiences: Some(Vec::new()), subject_claim, clock_skew_ms: 0 };
     let validate = |claims: &Value| {
         rules.validate(&sign(&json!({"alg": "EdDSA"}), claims), &key_set(), 100_000)
     };

@@ -10,10 +10,11 @@ use crate::Secret;
 /// What a token must satisfy besides its signature.
 #[derive(Clone, Debug)]
 pub(crate) struct TokenRules {
-    pub(crate) issuer: String,
+    /// `None` accepts any issuer.
+    pub(crate) issuer: Option<String>,
     /// The token must be meant for at least one of these. If there are none, it must name no
-    /// audience either (RFC 7519, 4.1.3).
-    pub(crate) audiences: Vec<String>,
+    /// audience either (RFC 7519, 4.1.3). `None` accepts any audience.
+    pub(crate) audiences: Option<Vec<String>>,
     /// The claim that holds the user name.
     pub(crate) subject_claim: String,
     pub(crate) clock_skew_ms: i64,
@@ -87,14 +88,17 @@ impl TokenRules {
         if claims.get("nbf").is_some() && !time_ms(claims, "nbf").is_some_and(has_begun) {
             return Err(TokenError::NotYetValid);
         }
-        if claims.get("iss").and_then(Value::as_str) != Some(&self.issuer) {
+        let issuer = claims.get("iss").and_then(Value::as_str);
+        if self.issuer.is_some() && issuer != self.issuer.as_deref() {
             return Err(TokenError::Issuer);
         }
-        let audiences = claims.get("aud").map(one_or_several).unwrap_or_default();
-        let is_expected = |audience: &str| self.audiences.iter().any(|it| it == audience);
-        let is_unaddressed = audiences.is_empty() && self.audiences.is_empty();
-        if !is_unaddressed && !audiences.iter().filter_map(Value::as_str).any(is_expected) {
-            return Err(TokenError::Audience);
+        if let Some(expected) = &self.audiences {
+            let audiences = claims.get("aud").map(one_or_several).unwrap_or_default();
+            let is_expected = |audience: &str| expected.iter().any(|it| it == audience);
+            let is_unaddressed = audiences.is_empty() && expected.is_empty();
+            if !is_unaddressed && !audiences.iter().filter_map(Value::as_str).any(is_expected) {
+                return Err(TokenError::Audience);
+            }
         }
         let user = claims.get(&self.subject_claim).and_then(Value::as_str).map(str::trim);
         let user = user.filter(|user| !user.is_empty()).ok_or(TokenError::Missing("subject"))?;

@@ -164,6 +164,14 @@ pub enum InvalidRecords {
     /// The base offset is not 0, as it must be from a client; the leader assigns the real one.
     #[error("base offset is {0} instead of 0")]
     BaseOffset(Offset),
+    /// A compressed record is larger than `max.decompressed.message.bytes`.
+    #[error("a record has {size} bytes, but max.decompressed.message.bytes is {limit}")]
+    RecordTooLarge {
+        /// The decompressed size in bytes.
+        size: usize,
+        /// The limit in bytes.
+        limit: usize,
+    },
     /// The batch is larger than `max.message.bytes`.
     #[error("batch of {size} bytes is larger than the {limit} allowed")]
     TooLarge {
@@ -201,7 +209,7 @@ pub enum InvalidRecords {
 }
 
 impl InvalidRecords {
-    /// The error code for the client, matching Kafka 4.3.
+    /// The error code for the client, matching Kafka 4.4.
     #[must_use]
     pub fn response_error(&self) -> ResponseError {
         match self {
@@ -212,6 +220,7 @@ impl InvalidRecords {
             | Self::OffsetRange { .. }
             | Self::ControlBatch
             | Self::Sequence(_)
+            | Self::RecordTooLarge { .. }
             | Self::Unreadable(_) => ResponseError::InvalidRecord,
             Self::Corrupt(_) => ResponseError::CorruptMessage,
             Self::TooLarge { .. } => ResponseError::MessageTooLarge,
@@ -239,8 +248,8 @@ impl InvalidRecords {
     }
 
     /// The response's `error_message`. Kafka only sends one along with `record_errors`; Ottla also
-    /// sends one for compression settings that consumers cannot read, because the error code alone
-    /// does not explain that.
+    /// sends one for an oversized record, and for compression settings that consumers cannot read,
+    /// because the error code alone does not explain those.
     #[must_use]
     pub fn message(&self, partition: &TopicPartition) -> Option<String> {
         let records = match self {
@@ -248,6 +257,7 @@ impl InvalidRecords {
             Self::Compressed(error @ (RecordError::LinkedBlocks | RecordError::Window(_))) => {
                 return Some(error.to_string());
             }
+            Self::RecordTooLarge { .. } => return Some(self.to_string()),
             _ => return None,
         };
         if self.response_error() == ResponseError::InvalidTimestamp {

@@ -125,6 +125,16 @@ fn skip_headers<'a>(
     Some(bytes)
 }
 
+/// The size of the largest record in a well-formed section, without its length field.
+pub(super) fn largest_record(mut section: &[u8]) -> usize {
+    let sizes = std::iter::from_fn(|| {
+        let size = usize::try_from(varint::take_i32(&mut section)?).ok()?;
+        section = section.get(size..)?;
+        Some(size)
+    });
+    sizes.max().unwrap_or(0)
+}
+
 /// Calls `each` for every record of a section, which must hold exactly `expected` records and no
 /// trailing bytes.
 #[inline(always)]

@@ -12,7 +12,7 @@ use super::compression::check_java_readable;
 use super::condition::{self, Condition, is_condition};
 use super::crc::{CRC_START, crc_of_parts, crc32c};
 use super::header::LOG_APPEND_TIME;
-use super::raw::{RawHeaders, RawRecord, walk};
+use super::raw::{RawHeaders, RawRecord, largest_record, walk};
 use super::{
     Batch, BatchBuilder, BatchHeader, BuiltBatch, Compression, FaultyRecords, InvalidRecord,
     InvalidRecords, MAX_DECOMPRESSED_BYTES, NO_TIMESTAMP, RecordError, TimestampType, decompress,
@@ -35,6 +35,8 @@ pub enum TargetCompression {
 pub struct ValidationRules {
     /// `max.message.bytes`: the maximum batch size, after compression.
     pub max_message_bytes: usize,
+    /// `max.decompressed.message.bytes`: the maximum size of a record in a compressed batch.
+    pub max_record_bytes: usize,
     /// The topic is compacted: every record needs a key.
     pub compacted: bool,
     /// `message.timestamp.type`.
@@ -56,6 +58,7 @@ impl Default for ValidationRules {
     fn default() -> Self {
         Self {
             max_message_bytes: 1_048_588,
+            max_record_bytes: usize::MAX,
             compacted: false,
             timestamp_type: TimestampType::CreateTime,
             timestamp_before_max_ms: i64::MAX,
@@ -137,6 +140,7 @@ pub fn validate_internal(
 ) -> Result<Validated, InvalidRecords> {
     let rules = ValidationRules {
         max_message_bytes: usize::MAX,
+        max_record_bytes: usize::MAX,
         timestamp_before_max_ms: i64::MAX,
         timestamp_after_max_ms: i64::MAX,
         ..rules.clone()
@@ -182,7 +186,10 @@ fn passes_fast_path(batch: &BuiltBatch, rules: &ValidationRules, now: i64) -> bo
         *oldest_timestamp >= earliest.max(0) && header.max_timestamp <= latest
     };
     let keyed = !rules.compacted || !keyless;
-    plain && as_wanted && in_time && keyed && batch.size() <= rules.max_message_bytes
+    let has_small_records = rules.max_record_bytes >= MAX_DECOMPRESSED_BYTES
+        || header.compression().is_ok_and(|codec| codec == Compression::None);
+    let is_small = has_small_records && batch.size() <= rules.max_message_bytes;
+    plain && as_wanted && in_time && keyed && is_small
 }
 
 fn check(
@@ -206,6 +213,13 @@ fn check(
     };
     let mut scan = RecordScan::new(&batch, rules, now);
     scan.run(section, batch.header.records_count).map_err(InvalidRecords::Unreadable)?;
+    let limit = rules.max_record_bytes;
+    if source != Compression::None && section.len() > limit {
+        let size = largest_record(section);
+        if size > limit {
+            return Err(InvalidRecords::RecordTooLarge { size, limit });
+        }
+    }
     let RecordScan { contiguous, max_timestamp, condition, faulty, .. } = scan;
     if faulty.total() > 0 {
         return Err(InvalidRecords::Records(faulty));

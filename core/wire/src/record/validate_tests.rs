@@ -1,4 +1,4 @@
-//! One test per validation rule; the error codes match Kafka 4.3.
+//! One test per validation rule; the error codes match Kafka 4.4.
 #![expect(clippy::indexing_slicing, reason = "a test may panic")]
 
 use bytes::Bytes;
@@ -157,6 +157,19 @@ fn the_record_count_must_match() {
         assert_eq!(code, ResponseError::InvalidRecord);
         assert!(matches!(error, InvalidRecords::Unreadable(RecordError::RecordsCount { .. })));
     }
+}
+
+#[test]
+fn a_compressed_record_has_a_limit_of_its_own() {
+    let mut records = BatchBuilder::new();
+    for size in [400, 500, 400] {
+        records.push(NOW, None, Some(&vec![0; size]), &[]);
+    }
+    let up_to = |max_record_bytes| ValidationRules { max_record_bytes, ..rules() };
+    let compressed = built(&records, Compression::Lz4);
+    assert!(validate(compressed.clone(), &up_to(510), NOW).is_ok());
+    assert_eq!(rejected(compressed, &up_to(500)).0, ResponseError::InvalidRecord);
+    assert!(validate(built(&records, Compression::None), &up_to(500), NOW).is_ok());
 }
 
 #[test]

@@ -311,6 +311,27 @@ fn a_follower_may_lack_only_the_first_records_that_retention_may_delete() {
 }
 
 #[test]
+fn a_segment_is_due_for_copying_by_its_age_or_by_the_bytes_after_it() {
+    let size = batch(-1, -1, -1, 1).len() as i64;
+    for (copy_lag_ms, copy_lag_bytes, start) in [
+        (0, -1, None),
+        (5_000, 0, None),
+        (500, -1, None),
+        (5_000, -1, Some(0)),
+        (-1, -1, Some(0)),
+        (5_000, 2 * size, Some(3)),
+    ] {
+        let segment_bytes = size as u32;
+        let config = LogConfig { segment_bytes, copy_lag_ms, copy_lag_bytes, ..Default::default() };
+        let mut log = open_with(&fresh().0, LogState::default(), config.clone().into());
+        for _ in 0..5 {
+            append(&mut log, 1, batch(-1, -1, -1, 1)).unwrap();
+        }
+        assert_eq!(log.copy_lag_start(Tick::at(2_000)), start.map(Offset), "{config:?}");
+    }
+}
+
+#[test]
 fn a_read_that_its_limit_stops_does_not_go_on_in_the_next_segment() {
     let (_, mut log) = fresh();
     for records in [1, 20, 20, 1] {

@@ -20,6 +20,8 @@ pub struct LocalTier {
     /// How many of the first segments are older than the total retention. The count ends one step
     /// of retention after the start of the tiered range.
     pub expired_segments: usize,
+    /// See [`PartitionLog::copy_lag_start`].
+    pub copy_lag_start: Option<Offset>,
     /// The leader epochs.
     pub epochs: LeaderEpochCache,
 }
@@ -102,8 +104,28 @@ impl PartitionLog {
             high_watermark,
             segments: self.log.segments().collect(),
             expired_segments,
+            copy_lag_start: self.copy_lag_start(now),
             epochs: self.epochs.clone(),
         })
+    }
+
+    /// The first segment that is neither old enough nor followed by enough bytes to be copied to
+    /// the bucket (KIP-1241); `None` if copies do not lag.
+    pub fn copy_lag_start(&mut self, now: Tick) -> Option<Offset> {
+        let (lag_ms, lag_bytes) = (self.log.config().copy_lag_ms, self.log.config().copy_lag_bytes);
+        if lag_ms == 0 || lag_bytes == 0 {
+            return None;
+        }
+        // A segment whose age cannot be read is due, and its upload reports the cause.
+        let (old, checked) = self.log.count_too_old(now, lag_ms, Offset(i64::MAX), true);
+        checked.ok()?;
+        let mut newer = self.log.size_in_bytes();
+        let mut segments = self.log.segments().enumerate();
+        let (_, first) = segments.find(|(index, segment)| {
+            newer = newer.saturating_sub(segment.size.into());
+            *index >= old && !u64::try_from(lag_bytes).is_ok_and(|lag| newer >= lag)
+        })?;
+        Some(first.base_offset)
     }
 
     /// The end of the tiered range, if this log ends below it. A leader must then restart its log
