@@ -251,8 +251,7 @@ impl Connection {
         self.version_within::<R>(R::VERSIONS.min, R::VERSIONS.max.min(max))
     }
 
-    /// The highest version of a request in `first..=last` that the broker supports. A version newer
-    /// than the codec's latest is encoded with the latest schema.
+    /// The highest version of a request in `first..=last` that the broker supports.
     pub fn version_within<R: Request>(&self, first: i16, last: i16) -> Result<i16, ClientError> {
         self.version_of(R::KEY, first, last)
     }
@@ -274,7 +273,7 @@ impl Connection {
         timeout: Duration,
     ) -> Result<R::Response, ClientError> {
         let mut body = self.call_undecoded(version, request, timeout).await?;
-        Ok(decode_response::<R>(&mut body, request.layout(version).schema_version)?)
+        Ok(decode_response::<R>(&mut body, version)?)
     }
 
     /// Like [`Self::call`], but returns the body of the response.
@@ -387,11 +386,11 @@ impl Connection {
             .with_request_api_version(version)
             .with_correlation_id(self.next_correlation())
             .with_client_id(Some(self.client_id.clone()));
-        let size = request.encoded_size(layout.schema_version).unwrap_or(0);
+        let size = request.encoded_size(version).unwrap_or(0);
         let mut frame = BytesMut::with_capacity(size + 64);
         frame.extend_from_slice(&[0; 4]);
         header.encode(&mut frame, layout.request_header_version).map_err(|_| failed.clone())?;
-        request.encode_to(&mut frame, layout.schema_version).map_err(|_| failed.clone())?;
+        request.encode_to(&mut frame, version).map_err(|_| failed.clone())?;
         let length = u32::try_from(frame.len() - 4).map_err(|_| failed)?;
         if let Some(prefix) = frame.first_chunk_mut::<4>() {
             *prefix = length.to_be_bytes();

@@ -14,8 +14,9 @@ use kafka_protocol::messages::offset_commit_request::{
 };
 use kafka_protocol::messages::{
     AlterShareGroupOffsetsRequest, AlterShareGroupOffsetsResponse, ConsumerGroupDescribeRequest,
-    ListGroupsRequest, ListGroupsResponse, OffsetCommitRequest, OffsetCommitResponse,
-    ShareGroupDescribeRequest,
+    DescribeShareGroupOffsetsResponse, ListGroupsRequest, ListGroupsResponse, OffsetCommitRequest,
+    OffsetCommitResponse, ShareGroupDescribeRequest,
+    describe_share_group_offsets_request as describe,
 };
 use ottla_client::{Admin, ClientError, Route};
 use ottla_coordinator::share_state::{Progress, RANGES_TAG};
@@ -26,8 +27,7 @@ use ottla_metadata::mirror::{
 use ottla_wire::base::{BrokerId, Offset, TopicPartition};
 use ottla_wire::codec::text;
 use ottla_wire::messages::consumer_protocol::Subscription;
-use ottla_wire::messages::describe_share_group_offsets_request as describe;
-use ottla_wire::messages::{DescribeShareGroupOffsetsRequest, DescribeShareGroupOffsetsResponse};
+use ottla_wire::messages::share_offset_tags::{Flag, OWNER, RANGES, flagged_request};
 
 use crate::machine::compare::topics_of;
 use crate::machine::filter::{Filter, compile};
@@ -213,16 +213,9 @@ async fn describe_share(
     topics: Option<Vec<describe::DescribeShareGroupOffsetsRequestTopic>>,
     only_copied: bool,
 ) -> Result<DescribeShareGroupOffsetsResponse, ClientError> {
-    let group = describe::DescribeShareGroupOffsetsRequestGroup::default()
-        .with_group_id(text(id).into())
-        .with_topics(topics);
-    let request = DescribeShareGroupOffsetsRequest {
-        groups: vec![group],
-        only_copied,
-        with_state: true,
-        is_forwarded: false,
-        only_topics: false,
-    };
+    let flags: &[_] =
+        if only_copied { &[Flag::WithState, Flag::OnlyCopied] } else { &[Flag::WithState] };
+    let request = flagged_request(id, topics, flags);
     let code =
         |it: &DescribeShareGroupOffsetsResponse| it.groups.first().map_or(0, |it| it.error_code);
     let route = Route::Coordinator(id.to_owned());
@@ -235,7 +228,7 @@ pub(crate) async fn read_dead_letter_owner(
     id: &str,
 ) -> Result<Option<String>, ClientError> {
     let group = describe_share(admin, id, Some(Vec::new()), false).await?.groups.pop();
-    let owner = group.map(|it| it.dead_letter_owner).filter(|it| !it.is_empty());
+    let owner = group.map(|it| OWNER.get(&it.unknown_tagged_fields)).filter(|it| !it.is_empty());
     Ok(owner.map(|it| String::from_utf8_lossy(&it).into_owned()))
 }
 
@@ -252,7 +245,8 @@ pub(crate) async fn read_share(
             if it.start_offset >= 0 {
                 let at = TopicPartition::new(topic.topic_name.as_str(), it.partition_index);
                 let offset = it.start_offset;
-                let progress = Progress::decode(Offset(offset), &it.ranges).map(Arc::new);
+                let ranges = RANGES.get(&it.unknown_tagged_fields);
+                let progress = Progress::decode(Offset(offset), &ranges).map(Arc::new);
                 let lag = (progress.is_none() && it.lag >= 0).then_some(it.lag);
                 let queue = QueueState { progress, lag };
                 positions.insert(at, Position { offset, metadata: String::new(), queue });

@@ -29,6 +29,7 @@ fn group() -> GroupId {
 pub(super) fn offset_commit(version: i16, elements: &Elements) -> Vec<u8> {
     let topics = elements.map(|topic| {
         OffsetCommitRequestTopic::default()
+            .with_topic_id(topic.id)
             .with_name(topic.topic())
             .with_partitions(topic.each(OffsetCommitRequestPartition::default()))
     });
@@ -47,6 +48,7 @@ pub(super) fn offset_fetch(version: i16, elements: &Elements) -> Vec<u8> {
     }
     let topics = elements.map(|topic| {
         OffsetFetchRequestTopics::default()
+            .with_topic_id(topic.id)
             .with_name(topic.topic())
             .with_partition_indexes(topic.each(0))
     });

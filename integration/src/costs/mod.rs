@@ -16,7 +16,6 @@ use std::time::Duration;
 use std::{fmt, io};
 
 use ottla_wire::codec::api::{Api, TABLE};
-use ottla_wire::codec::legacy::Conversion;
 
 use self::neighbour::Neighbour;
 pub use self::shapes::Form;
@@ -121,9 +120,8 @@ pub fn measure(
     let topic = prepare(broker)?;
     let neighbour = Neighbour::start(broker.port())?;
     for api in TABLE.iter().filter(|api| api.name.contains(plan.only)) {
-        // The library cannot encode a newer version, which the broker rewrites in this one.
-        let max = Conversion::of(api.key, api.max).map_or(api.max, Conversion::base);
-        for version in (api.min..=max).filter(|v| !plan.ends || [api.min, max].contains(v)) {
+        let ends = [api.min, api.max];
+        for version in (api.min..=api.max).filter(|v| !plan.ends || ends.contains(v)) {
             for shape in SHAPES.iter().filter(|shape| shape.key == api.key) {
                 for form in shape.forms(version) {
                     let row = Row { api, version, shape, form, topic: &topic };

@@ -3,6 +3,9 @@
 use std::process::Command;
 use std::time::Duration;
 
+use kafka_protocol::error::ResponseError;
+use kafka_protocol::messages::UnregisterControllerRequest;
+use ottla_integration::raw::RawClient;
 use ottla_integration::{OttlaCluster, OttlaProcess, binary, poll_until};
 use ottla_metadata::MetadataLevel;
 use serde_json::{Value, json};
@@ -104,6 +107,12 @@ fn a_controller_is_listed_gets_no_replicas_and_is_not_unregistered_while_it_runs
         let output = command_output(command, &bootstrap);
         assert!(output.contains(reason), "{command}: {output}");
     }
+    let mut client = RawClient::connect(cluster.node(1).port()).expect("it listens");
+    let mut unregister = |id| {
+        let request = UnregisterControllerRequest::default().with_controller_id(id);
+        ResponseError::try_from_code(client.call(0, &request).expect("a response").error_code)
+    };
+    assert_eq!([1, 9].map(&mut unregister), [Some(ResponseError::InvalidRequest); 2]);
     wait_for_status(&bootstrap, is_healthy_pair);
 
     // One of two voters must leave the quorum before it stops, or the other has no majority.
@@ -111,5 +120,7 @@ fn a_controller_is_listed_gets_no_replicas_and_is_not_unregistered_while_it_runs
     wait_for_line("Follower", || run("metadata-quorum describe --replication"));
     wait_for_line("Removed", || run("metadata-quorum remove-controller -i 9"));
     controller.stop(Duration::from_secs(60));
-    wait_for_line("no longer registered", || run("cluster unregister --id 9"));
+    poll_until(Duration::from_secs(60), || unregister(9).is_none().then_some(())).expect("done");
+    wait_for_line("not registered", || run("cluster unregister --id 9"));
+    assert_eq!(unregister(9), Some(ResponseError::ControllerIdNotRegistered));
 }

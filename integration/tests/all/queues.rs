@@ -5,14 +5,17 @@ use std::io::Read;
 use std::time::Duration;
 
 use bytes::Bytes;
-use kafka_protocol::messages::{GroupId, ShareGroupHeartbeatRequest, TopicName};
+use kafka_protocol::messages::share_fetch_request::{
+    AcknowledgementBatch, FetchPartition, FetchTopic,
+};
+use kafka_protocol::messages::{
+    GroupId, ShareFetchRequest, ShareFetchResponse, ShareGroupHeartbeatRequest, TopicName,
+};
 use kafka_protocol::records::RecordBatchDecoder;
 use ottla_integration::metrics::{Page, sum};
 use ottla_integration::raw::{RawClient, batch};
 use ottla_integration::{OttlaOptions, OttlaProcess, wait_for};
 use ottla_wire::base::TopicId;
-use ottla_wire::messages::share_fetch_request::{AcknowledgementBatch, FetchPartition, FetchTopic};
-use ottla_wire::messages::{ShareFetchRequest, ShareFetchResponse};
 
 use crate::cluster_faults::command_output;
 
@@ -64,17 +67,17 @@ impl Member {
     }
 
     fn fetch(&mut self, acknowledgement_batches: Vec<AcknowledgementBatch>) -> ShareFetchResponse {
-        let partitions = vec![FetchPartition { partition_index: 0, acknowledgement_batches }];
-        let request = ShareFetchRequest {
-            group_id: Some(GroupId("g".into())),
-            member_id: Some(self.id.into()),
-            share_session_epoch: self.epoch,
-            max_wait_ms: 50,
-            max_records: self.max_records,
-            share_acquire_mode: 1,
-            topics: vec![FetchTopic { topic_id: self.topic_id, partitions }],
-            ..ShareFetchRequest::default()
-        };
+        let partition =
+            FetchPartition::default().with_acknowledgement_batches(acknowledgement_batches);
+        let topic = FetchTopic::default().with_topic_id(self.topic_id);
+        let request = ShareFetchRequest::default()
+            .with_group_id(Some(GroupId("g".into())))
+            .with_member_id(Some(self.id.into()))
+            .with_share_session_epoch(self.epoch)
+            .with_max_wait_ms(50)
+            .with_max_records(self.max_records)
+            .with_share_acquire_mode(1)
+            .with_topics(vec![topic.with_partitions(vec![partition])]);
         self.epoch += 1;
         self.client.call(2, &request).unwrap()
     }
@@ -89,7 +92,10 @@ impl Member {
     }
 
     fn accept(&mut self, first_offset: i64, last_offset: i64) {
-        let batch = AcknowledgementBatch { first_offset, last_offset, acknowledge_types: vec![1] };
+        let batch = AcknowledgementBatch::default()
+            .with_first_offset(first_offset)
+            .with_last_offset(last_offset)
+            .with_acknowledge_types(vec![1]);
         assert_eq!(self.fetch(vec![batch]).responses[0].partitions[0].acknowledge_error_code, 0);
     }
 }

@@ -3,19 +3,20 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use kafka_protocol::messages::share_fetch_request::{
+    AcknowledgementBatch, FetchPartition, FetchTopic,
+};
 use kafka_protocol::messages::write_share_group_state_request::{
     PartitionData, StateBatch, WriteStateData,
 };
-use kafka_protocol::messages::{GroupId, TopicName, WriteShareGroupStateRequest};
+use kafka_protocol::messages::{
+    DescribeShareGroupOffsetsRequest, GroupId, ShareFetchRequest, TopicName,
+    WriteShareGroupStateRequest, describe_share_group_offsets_request as query,
+};
 use ottla_integration::OttlaCluster;
 use ottla_integration::raw::{self, RawClient};
 use ottla_integration::wait::wait_for;
 use ottla_wire::base::TopicId;
-use ottla_wire::messages::share_fetch_request::{AcknowledgementBatch, FetchPartition, FetchTopic};
-use ottla_wire::messages::{
-    DescribeShareGroupOffsetsRequest, ShareFetchRequest,
-    describe_share_group_offsets_request as query,
-};
 
 use crate::cluster::replicated;
 use crate::cluster_faults::{command_output, wait_for_line};
@@ -28,14 +29,12 @@ const RECORDS: i64 = 17_000;
 
 /// Waits until the group `g` has this lag in `t`, and returns the topic's id.
 fn wait_for_lag(port: u16, lag: i64) -> TopicId {
-    let topic = query::DescribeShareGroupOffsetsRequestTopic {
-        topic_name: TopicName("t".into()),
-        partitions: vec![0],
-    };
-    let group = query::DescribeShareGroupOffsetsRequestGroup {
-        group_id: GroupId("g".into()),
-        topics: Some(vec![topic]),
-    };
+    let topic = query::DescribeShareGroupOffsetsRequestTopic::default()
+        .with_topic_name(TopicName("t".into()))
+        .with_partitions(vec![0]);
+    let group = query::DescribeShareGroupOffsetsRequestGroup::default()
+        .with_group_id(GroupId("g".into()))
+        .with_topics(Some(vec![topic]));
     let request = DescribeShareGroupOffsetsRequest::default().with_groups(vec![group]);
     wait_for("the lag", LIMIT, || {
         let response = RawClient::connect(port).ok()?.call(1, &request).ok()?;
@@ -70,7 +69,11 @@ fn consume(port: u16, member: &'static str, topic_id: TopicId, last: i64) -> Vec
         .with_min_bytes(1)
         .with_max_records(2_000)
         .with_batch_size(2_000)
-        .with_topics(vec![FetchTopic { topic_id, partitions: vec![FetchPartition::default()] }]);
+        .with_topics(vec![
+            FetchTopic::default()
+                .with_topic_id(topic_id)
+                .with_partitions(vec![FetchPartition::default()]),
+        ]);
     let mut offsets = Vec::new();
     wait_for("the last record", LIMIT, || {
         let is_complete = offsets.contains(&last);
@@ -82,11 +85,12 @@ fn consume(port: u16, member: &'static str, topic_id: TopicId, last: i64) -> Vec
         for range in partitions.flat_map(|partition| &partition.acquired_records) {
             let (first_offset, last_offset) = (range.first_offset, range.last_offset);
             offsets.extend(first_offset..=last_offset);
-            accepted.push(AcknowledgementBatch {
-                first_offset,
-                last_offset,
-                acknowledge_types: vec![1],
-            });
+            accepted.push(
+                AcknowledgementBatch::default()
+                    .with_first_offset(first_offset)
+                    .with_last_offset(last_offset)
+                    .with_acknowledge_types(vec![1]),
+            );
         }
         is_complete.then_some(())
     });

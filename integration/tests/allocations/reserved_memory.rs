@@ -3,7 +3,8 @@
 
 use bytes::{Bytes, BytesMut};
 use kafka_protocol::messages::*;
-use kafka_protocol::protocol::{Decodable, Encodable, HeaderVersion, Message};
+use kafka_protocol::protocol::{Decodable, Encodable, HeaderVersion, Message, Request};
+use ottla_wire::codec::api::TABLE;
 use ottla_wire::codec::decode;
 use proptest::prelude::*;
 
@@ -35,36 +36,109 @@ fn check<T: Message + Decodable + HeaderVersion + 'static>(
 }
 
 fn check_all(frame: &Bytes) -> Result<(), TestCaseError> {
-    check::<ProduceRequest>(frame)?;
-    check::<FetchRequest>(frame)?;
-    check::<ListOffsetsRequest>(frame)?;
-    check::<MetadataRequest>(frame)?;
-    check::<OffsetCommitRequest>(frame)?;
-    check::<OffsetFetchRequest>(frame)?;
-    check::<FindCoordinatorRequest>(frame)?;
-    check::<JoinGroupRequest>(frame)?;
-    check::<HeartbeatRequest>(frame)?;
-    check::<LeaveGroupRequest>(frame)?;
-    check::<SyncGroupRequest>(frame)?;
-    check::<DescribeGroupsRequest>(frame)?;
-    check::<ListGroupsRequest>(frame)?;
-    check::<ApiVersionsRequest>(frame)?;
-    check::<CreateTopicsRequest>(frame)?;
-    check::<DeleteTopicsRequest>(frame)?;
-    check::<DeleteRecordsRequest>(frame)?;
-    check::<InitProducerIdRequest>(frame)?;
-    check::<OffsetForLeaderEpochRequest>(frame)?;
-    check::<DescribeConfigsRequest>(frame)?;
-    check::<AlterConfigsRequest>(frame)?;
-    check::<DescribeLogDirsRequest>(frame)?;
-    check::<CreatePartitionsRequest>(frame)?;
-    check::<DeleteGroupsRequest>(frame)?;
-    check::<IncrementalAlterConfigsRequest>(frame)?;
-    check::<OffsetDeleteRequest>(frame)?;
-    check::<DescribeClusterRequest>(frame)?;
-    check::<DescribeProducersRequest>(frame)?;
-    check::<ListConfigResourcesRequest>(frame)?;
-    check::<DescribeTopicPartitionsRequest>(frame)
+    macro_rules! check {
+        ($($request:ty),*) => {
+            let served = Vec::from_iter(TABLE.iter().map(|it| it.key as i16));
+            assert_eq!(served, [$(<$request>::KEY),*]);
+            $(check::<$request>(frame)?;)*
+        };
+    }
+    check!(
+        ProduceRequest,
+        FetchRequest,
+        ListOffsetsRequest,
+        MetadataRequest,
+        OffsetCommitRequest,
+        OffsetFetchRequest,
+        FindCoordinatorRequest,
+        JoinGroupRequest,
+        HeartbeatRequest,
+        LeaveGroupRequest,
+        SyncGroupRequest,
+        DescribeGroupsRequest,
+        ListGroupsRequest,
+        SaslHandshakeRequest,
+        ApiVersionsRequest,
+        CreateTopicsRequest,
+        DeleteTopicsRequest,
+        DeleteRecordsRequest,
+        InitProducerIdRequest,
+        OffsetForLeaderEpochRequest,
+        AddPartitionsToTxnRequest,
+        AddOffsetsToTxnRequest,
+        EndTxnRequest,
+        WriteTxnMarkersRequest,
+        TxnOffsetCommitRequest,
+        DescribeAclsRequest,
+        CreateAclsRequest,
+        DeleteAclsRequest,
+        DescribeConfigsRequest,
+        AlterConfigsRequest,
+        AlterReplicaLogDirsRequest,
+        DescribeLogDirsRequest,
+        SaslAuthenticateRequest,
+        CreatePartitionsRequest,
+        DeleteGroupsRequest,
+        ElectLeadersRequest,
+        IncrementalAlterConfigsRequest,
+        AlterPartitionReassignmentsRequest,
+        ListPartitionReassignmentsRequest,
+        OffsetDeleteRequest,
+        DescribeClientQuotasRequest,
+        AlterClientQuotasRequest,
+        DescribeUserScramCredentialsRequest,
+        AlterUserScramCredentialsRequest,
+        DescribeQuorumRequest,
+        UpdateFeaturesRequest,
+        DescribeClusterRequest,
+        DescribeProducersRequest,
+        UnregisterBrokerRequest,
+        DescribeTransactionsRequest,
+        ListTransactionsRequest,
+        ConsumerGroupHeartbeatRequest,
+        ConsumerGroupDescribeRequest,
+        ListConfigResourcesRequest,
+        DescribeTopicPartitionsRequest,
+        ShareGroupHeartbeatRequest,
+        ShareGroupDescribeRequest,
+        ShareFetchRequest,
+        ShareAcknowledgeRequest,
+        AddRaftVoterRequest,
+        RemoveRaftVoterRequest,
+        InitializeShareGroupStateRequest,
+        ReadShareGroupStateRequest,
+        WriteShareGroupStateRequest,
+        DeleteShareGroupStateRequest,
+        ReadShareGroupStateSummaryRequest,
+        StreamsGroupHeartbeatRequest,
+        StreamsGroupDescribeRequest,
+        DescribeShareGroupOffsetsRequest,
+        AlterShareGroupOffsetsRequest,
+        DeleteShareGroupOffsetsRequest,
+        StreamsGroupTopologyDescriptionUpdateRequest,
+        UnregisterControllerRequest
+    );
+    Ok(())
+}
+
+#[test]
+fn the_nested_counts_of_a_topology_reserve_little() {
+    let heartbeat = b"\x02g\x02m\0\0\0\0\0\0\0\0\0\0\0\0\0\0\x01\0\0\0\0".as_slice();
+    let description = b"\x02g\x02m\0\0\0\0".as_slice();
+    // 262,144 elements, which is the most that the guard accepts, and 2,097,151.
+    for count in [b"\x81\x80\x10".as_slice(), b"\x80\x80\x80\x01"] {
+        let padding = vec![0; if count.len() == 3 { 1 << 18 } else { 1 << 21 }];
+        let nested =
+            [heartbeat, count, b"\x01\x01\x01", count, b"\x01\0\0\0\0\0\0", count, &padding];
+        let nodes = [description, count, b"\x01", count, b"\x01\0", count, &padding];
+        let (nested, nodes) = (Bytes::from(nested.concat()), Bytes::from(nodes.concat()));
+        let held = peak(|| {
+            assert!(decode::<StreamsGroupHeartbeatRequest>(&mut nested.clone(), 1).is_err());
+            type Update = StreamsGroupTopologyDescriptionUpdateRequest;
+            assert!(decode::<Update>(&mut nodes.clone(), 0).is_err());
+        });
+        assert!(held <= 512 << 18, "{held} bytes");
+    }
 }
 
 /// Generates bytes that are likely to parse as counts: zeros, small numbers and maximum values.

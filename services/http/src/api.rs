@@ -104,7 +104,7 @@ async fn add_slash(request: HttpRequest) -> HttpResponse {
 /// The root as Kafka Connect serves it, which tools use as a health check.
 async fn version(state: web::Data<State>) -> HttpResponse {
     /// Tools such as kcctl enable their commands by the release of Kafka whose API is served.
-    const CONNECT_API: &str = "4.3.0";
+    const CONNECT_API: &str = "4.4.0";
     HttpResponse::Ok().json(json!({
         "version": CONNECT_API,
         "commit": "",

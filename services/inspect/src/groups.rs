@@ -5,7 +5,8 @@ use kafka_protocol::error::ResponseError;
 use kafka_protocol::messages::list_groups_response::ListedGroup;
 use kafka_protocol::messages::{
     FindCoordinatorRequest, FindCoordinatorResponse, ShareGroupDescribeRequest,
-    ShareGroupDescribeResponse,
+    ShareGroupDescribeResponse, StreamsGroupDescribeRequest, StreamsGroupDescribeResponse,
+    streams_group_describe_response as streams,
 };
 use kafka_protocol::protocol::StrBytes;
 use ottla_client::admin::{GroupDescription, GroupMember, Node, Refusal};
@@ -13,10 +14,6 @@ use ottla_client::{Admin, ClientError, Route};
 pub use ottla_coordinator::group::GroupType;
 use ottla_wire::base::TopicPartition;
 use ottla_wire::codec::text;
-use ottla_wire::messages::{
-    StreamsGroupDescribeRequest, StreamsGroupDescribeResponse,
-    streams_group_describe_response as streams,
-};
 
 use crate::hidden::is_denial;
 

@@ -7,17 +7,16 @@ use kafka_protocol::messages::alter_share_group_offsets_request::{
 };
 use kafka_protocol::messages::{
     AlterShareGroupOffsetsRequest, AlterShareGroupOffsetsResponse, DeleteShareGroupOffsetsRequest,
-    DeleteShareGroupOffsetsResponse, delete_share_group_offsets_request as deletion,
+    DeleteShareGroupOffsetsResponse, DescribeShareGroupOffsetsRequest,
+    DescribeShareGroupOffsetsResponse, delete_share_group_offsets_request as deletion,
+    describe_share_group_offsets_request as describe,
 };
 use ottla_client::admin::Refusal;
 use ottla_client::{Admin, ClientError};
 use ottla_coordinator::share_partition::QueueStatistics;
 use ottla_wire::base::{Offset, TopicPartition};
 use ottla_wire::codec::text;
-use ottla_wire::messages::{
-    DescribeShareGroupOffsetsRequest, DescribeShareGroupOffsetsResponse,
-    describe_share_group_offsets_request as describe,
-};
+use ottla_wire::messages::share_offset_tags::STATISTICS;
 
 use crate::groups::{Answer, MISSING, check, route};
 
@@ -63,7 +62,7 @@ pub async fn list(
                 start: is_known.then_some(Offset(it.start_offset)),
                 leader_epoch: (is_known && it.leader_epoch >= 0).then_some(it.leader_epoch),
                 lag: (is_known && it.lag >= 0).then_some(it.lag),
-                statistics: QueueStatistics::decode(&it.statistics),
+                statistics: QueueStatistics::decode(&STATISTICS.get(&it.unknown_tagged_fields)),
                 error,
             };
             all.insert(TopicPartition::new(topic.topic_name.as_str(), it.partition_index), offset);

@@ -12,8 +12,7 @@ use ottla_client::{
 use ottla_config::{DEAD_LETTER_ENABLE, DEAD_LETTER_TOPIC};
 use ottla_coordinator::share_partition::QueueStatistics;
 use ottla_runtime::{now, random};
-use ottla_wire::messages::DescribeShareGroupOffsetsRequest;
-use ottla_wire::messages::describe_share_group_offsets_request as describe;
+use ottla_wire::messages::share_offset_tags::{STATISTICS, flagged_request};
 use ottla_wire::record::{DELIVER_AT_HEADER, Header};
 use tokio::time::{Instant, sleep};
 
@@ -268,9 +267,7 @@ async fn alter_group(admin: &Admin, settings: &[(&str, &str)]) -> Result<(), Str
 
 /// The depth and the counters that the brokers report, summed over all partitions.
 async fn queue_statistics(admin: &Admin) -> Result<QueueStatistics, String> {
-    let group_id = ottla_wire::codec::text(GROUP).into();
-    let groups = vec![describe::DescribeShareGroupOffsetsRequestGroup { group_id, topics: None }];
-    let request = DescribeShareGroupOffsetsRequest::default().with_groups(groups);
+    let request = flagged_request(GROUP, None, &[]);
     let route = Route::Coordinator(GROUP.to_owned());
     let response = admin.request_with(
         route,
@@ -281,7 +278,7 @@ async fn queue_statistics(admin: &Admin) -> Result<QueueStatistics, String> {
     let topics = response.await.map_err(text)?.groups.into_iter().flat_map(|it| it.topics);
     let mut sum = QueueStatistics::default();
     for partition in topics.flat_map(|it| it.partitions) {
-        let statistics = QueueStatistics::decode(&partition.statistics);
+        let statistics = QueueStatistics::decode(&STATISTICS.get(&partition.unknown_tagged_fields));
         let statistics = statistics.ok_or("a partition of the queue has no statistics")?;
         sum.depth += statistics.depth;
         sum.exits += statistics.exits;

@@ -16,8 +16,7 @@ use ottla_coordinator::group::{
 use ottla_runtime::{ReplyPort, timeout};
 use ottla_wire::base::{BrokerId, Offset, TopicId, TopicPartition};
 use ottla_wire::codec::text;
-use ottla_wire::messages::DescribeShareGroupOffsetsRequest;
-use ottla_wire::messages::describe_share_group_offsets_request as describe;
+use ottla_wire::messages::share_offset_tags::{Flag, flagged_request};
 
 use crate::coordinator::coordinator_of;
 use crate::group::{GroupsHandle, merge_listings};
@@ -71,15 +70,7 @@ impl Coordinators {
     pub(super) async fn topics_of(&self, group: &str) -> Result<BTreeSet<TopicId>, ClientError> {
         let Some(broker) = self.coordinator_of(group)? else { return Ok(BTreeSet::new()) };
         if broker != self.host().broker_id {
-            let group_id = text(group).into();
-            let groups =
-                vec![describe::DescribeShareGroupOffsetsRequestGroup { group_id, topics: None }];
-            let request = DescribeShareGroupOffsetsRequest {
-                groups,
-                is_forwarded: true,
-                only_topics: true,
-                ..Default::default()
-            };
+            let request = flagged_request(group, None, &[Flag::Forwarded, Flag::OnlyTopics]);
             let mut response = self.host().brokers.call(broker, 1..=1, request, TIMEOUT).await?;
             let described = response.groups.pop().ok_or(UNAVAILABLE)?;
             ClientError::check(described.error_code)?;

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use arc_swap::ArcSwap;
-use ottla_config::{Settings, group_number};
+use ottla_config::{Settings, group_list, group_number};
 use ottla_coordinator::group::{Cluster, Topic};
 use ottla_metadata::{MetadataImage, TopicImage};
 use ottla_wire::base::{Offset, TopicId, TopicName, TopicPartition};
@@ -57,6 +57,10 @@ impl Cluster for LiveCluster {
 
     fn setting(&self, group: &str, name: &str) -> Option<i64> {
         group_number(&self.settings.load(), &self.image.load().group_config(group), name)
+    }
+
+    fn list_setting(&self, group: &str, name: &str) -> Vec<String> {
+        group_list(&self.settings.load(), &self.image.load().group_config(group), name)
     }
 
     fn is_within_log(&self, topic: &str, partition: i32, offset: i64) -> bool {

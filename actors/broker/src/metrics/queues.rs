@@ -6,6 +6,7 @@ use futures_util::{StreamExt, stream};
 use ottla_coordinator::group::{GroupType, GroupView};
 use ottla_coordinator::share_partition::{Exits, QueueStatistics};
 use ottla_runtime::now;
+use ottla_wire::messages::share_offset_tags::STATISTICS;
 
 use crate::node::Node;
 use crate::requests::describe_share_group;
@@ -42,7 +43,7 @@ pub(super) async fn gather(node: &Node, groups: &[GroupView], views: &mut Vec<Qu
             for it in
                 topic.partitions.iter().filter(|it| it.start_offset >= 0 || it.error_code != 0)
             {
-                view.add(&QueueStatistics::decode(&it.statistics)?);
+                view.add(&QueueStatistics::decode(&STATISTICS.get(&it.unknown_tagged_fields))?);
             }
             Some(view)
         }));

@@ -275,12 +275,12 @@ fn a_burst_of_connections_is_assigned_to_cores_on_arrival() {
 fn an_unknown_version_of_api_versions_is_answered_in_version_0() {
     with_server(rules(), |address, _, _| async move {
         let mut client = TcpStream::connect(address).await.unwrap();
-        client.write_all(&api_versions(5, 1, "test")).await.unwrap();
+        client.write_all(&api_versions(6, 1, "test")).await.unwrap();
         let (_, body) = response(&mut client, 0).await;
         assert_eq!(body.error_code, 35);
         let keys: Vec<_> =
             body.api_keys.iter().map(|k| (k.api_key, k.min_version, k.max_version)).collect();
-        assert_eq!(keys, [(18, 0, 4)]);
+        assert_eq!(keys, [(18, 0, 5)]);
         // The connection stays usable.
         client.write_all(&api_versions(3, 2, "test")).await.unwrap();
         assert_eq!(response(&mut client, 3).await.0, 2);

@@ -3,33 +3,27 @@
 use kafka_protocol::messages::{
     AddOffsetsToTxnResponse, AddPartitionsToTxnResponse, AddRaftVoterResponse,
     AlterClientQuotasResponse, AlterConfigsResponse, AlterPartitionReassignmentsResponse,
-    AlterReplicaLogDirsResponse, ApiVersionsResponse, ConsumerGroupDescribeResponse,
-    ConsumerGroupHeartbeatResponse, CreateAclsResponse, CreatePartitionsResponse,
-    CreateTopicsResponse, DeleteAclsResponse, DeleteGroupsResponse, DeleteRecordsResponse,
+    AlterReplicaLogDirsResponse, AlterShareGroupOffsetsResponse, AlterUserScramCredentialsResponse,
+    ApiVersionsResponse, ConsumerGroupDescribeResponse, ConsumerGroupHeartbeatResponse,
+    CreateAclsResponse, CreatePartitionsResponse, CreateTopicsResponse, DeleteAclsResponse,
+    DeleteGroupsResponse, DeleteRecordsResponse, DeleteShareGroupOffsetsResponse,
     DeleteTopicsResponse, DescribeAclsResponse, DescribeClientQuotasResponse,
     DescribeClusterResponse, DescribeConfigsResponse, DescribeGroupsResponse,
     DescribeLogDirsResponse, DescribeProducersResponse, DescribeQuorumResponse,
-    DescribeTopicPartitionsResponse, DescribeTransactionsResponse, ElectLeadersResponse,
+    DescribeShareGroupOffsetsResponse, DescribeTopicPartitionsResponse,
+    DescribeTransactionsResponse, DescribeUserScramCredentialsResponse, ElectLeadersResponse,
     EndTxnResponse, EnvelopeResponse, FindCoordinatorResponse, HeartbeatResponse,
     IncrementalAlterConfigsResponse, InitProducerIdResponse, JoinGroupResponse, LeaveGroupResponse,
     ListConfigResourcesResponse, ListGroupsResponse, ListOffsetsResponse,
     ListPartitionReassignmentsResponse, ListTransactionsResponse, MetadataResponse,
     OffsetCommitResponse, OffsetDeleteResponse, OffsetFetchResponse, OffsetForLeaderEpochResponse,
-    ProduceResponse, RemoveRaftVoterResponse, SyncGroupResponse, TxnOffsetCommitResponse,
-    UnregisterBrokerResponse, UpdateFeaturesResponse, WriteTxnMarkersResponse,
+    ProduceResponse, RemoveRaftVoterResponse, SaslAuthenticateResponse, SaslHandshakeResponse,
+    ShareAcknowledgeResponse, ShareFetchResponse, ShareGroupDescribeResponse,
+    ShareGroupHeartbeatResponse, StreamsGroupDescribeResponse, StreamsGroupHeartbeatResponse,
+    StreamsGroupTopologyDescriptionUpdateResponse, SyncGroupResponse, TxnOffsetCommitResponse,
+    UnregisterBrokerResponse, UnregisterControllerResponse, UpdateFeaturesResponse,
+    WriteTxnMarkersResponse,
 };
-use kafka_protocol::messages::{
-    AlterShareGroupOffsetsResponse, DeleteShareGroupOffsetsResponse, ShareGroupDescribeResponse,
-    ShareGroupHeartbeatResponse,
-};
-use kafka_protocol::messages::{
-    AlterUserScramCredentialsResponse, DescribeUserScramCredentialsResponse,
-    SaslAuthenticateResponse, SaslHandshakeResponse,
-};
-use ottla_wire::messages::{
-    DescribeShareGroupOffsetsResponse, ShareAcknowledgeResponse, ShareFetchResponse,
-};
-use ottla_wire::messages::{StreamsGroupDescribeResponse, StreamsGroupHeartbeatResponse};
 
 /// A response whose error codes can be enumerated.
 pub(crate) trait Codes {
@@ -131,10 +125,12 @@ codes! {
     ShareGroupDescribeResponse: [groups error_code];
     StreamsGroupDescribeResponse: [groups error_code];
     StreamsGroupHeartbeatResponse: [error_code];
+    StreamsGroupTopologyDescriptionUpdateResponse: [error_code];
     ShareGroupHeartbeatResponse: [error_code];
     SyncGroupResponse: [error_code];
     TxnOffsetCommitResponse: [topics partitions error_code];
     UnregisterBrokerResponse: [error_code];
+    UnregisterControllerResponse: [error_code];
     UpdateFeaturesResponse: [error_code];
     WriteTxnMarkersResponse: [markers topics partitions error_code];
 }

@@ -49,6 +49,7 @@ top_level! {
     list_reassignments: ListPartitionReassignmentsResponse.with_error_message;
     remove_raft_voter: RemoveRaftVoterResponse.with_error_message;
     unregister_broker: UnregisterBrokerResponse.with_error_message;
+    unregister_controller: UnregisterControllerResponse.with_error_message;
     update_features: UpdateFeaturesResponse.with_error_message;
 }
 

@@ -76,7 +76,7 @@ fn is_set_by_hand(body: &OffsetCommitRequest) -> bool {
 
 fn commit_now(request: Request, mut body: OffsetCommitRequest) {
     let ids = TopicIds::of(&request);
-    ids.resolve(body.topics.iter_mut().map(|topic| &mut topic.name));
+    ids.resolve(body.topics.iter_mut().map(|topic| (&mut topic.name, topic.topic_id)));
     // Without the right to the group, every partition gets the group's error.
     let mut unknown = Vec::new();
     if request.is_authorized(Resource::group(&body.group_id)) {

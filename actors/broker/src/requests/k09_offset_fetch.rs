@@ -58,11 +58,12 @@ pub(crate) fn handle(mut request: Request) {
 
 fn fetch(request: Request, body: OffsetFetchRequest) {
     let stable = body.require_stable;
-    let groups = if request.header.version < BATCHED { vec![single(body)] } else { body.groups };
-    let mut groups = dedup(groups);
+    let mut groups =
+        if request.header.version < BATCHED { vec![single(body)] } else { body.groups };
     let ids = TopicIds::of(&request);
     let topics = groups.iter_mut().filter_map(|group| group.topics.as_mut()).flatten();
-    ids.resolve(topics.map(|topic| &mut topic.name));
+    ids.resolve(topics.map(|topic| (&mut topic.name, topic.topic_id)));
+    let mut groups = dedup(groups);
     add_ids(&mut groups, &ids.image);
     ottla_runtime::spawn(serve(request, groups, stable, ids));
 }

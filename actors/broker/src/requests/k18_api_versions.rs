@@ -1,10 +1,11 @@
-//! ApiVersions (key 18), versions 0–4: the APIs and versions that this broker supports.
+//! ApiVersions (key 18), versions 0–5: the APIs and versions that this broker supports.
 //!
 //! | version | added |
 //! |---|---|
 //! | 1 | throttle time |
 //! | 3 | flexible; the client names its software (KIP-511); features (KIP-584) |
 //! | 4 | features whose lowest version is 0 |
+//! | 5 | the cluster and the node that the client means (KIP-1242) |
 
 use kafka_protocol::error::ResponseError;
 use kafka_protocol::messages::api_versions_response::{
@@ -17,7 +18,7 @@ use ottla_metadata::{ABANDONED_TIMELINES_TAG, MetadataImage};
 use ottla_wire::codec::ApiKey;
 use ottla_wire::codec::api::Api;
 
-use super::table::{advertised, served_at};
+use super::table::{advertised, is_controller_listener, served_at};
 use super::{Request, Segment, encode};
 use crate::access::{NodeToken, TokenDigest};
 use crate::protocol::ClientSoftware;
@@ -39,6 +40,9 @@ pub(crate) fn handle(mut request: Request) {
         }
         // A second ApiVersions request on the same connection changes nothing.
         drop(request.session.software.set(software));
+    }
+    if let Err(error) = check_destination(&request, &body) {
+        return request.respond(&ApiVersionsResponse::default().with_error_code(error.code()));
     }
     let served = served_at(&request.node, &request.session.listener);
     let keys = advertised(served).map(row).collect();
@@ -64,6 +68,22 @@ pub(crate) fn handle(mut request: Request) {
     }
     super::delegation::accept(&request, &body, &mut response);
     request.respond(&response);
+}
+
+/// Sends a client back to its bootstrap addresses if it has reached another node than it meant. As
+/// in Kafka, controller listeners do not compare the ids, nor does any listener before the login.
+fn check_destination(request: &Request, body: &ApiVersionsRequest) -> Result<(), ResponseError> {
+    let node = &request.node;
+    let is_meant = match (&body.cluster_id, body.node_id) {
+        (None, -1) => true,
+        (None, _) | (_, -1) => return Err(ResponseError::InvalidRequest),
+        (Some(cluster), id) => **cluster == *node.cluster_id && id == node.broker_id.0,
+    };
+    let session = &request.session;
+    if is_meant || session.awaits_login() || is_controller_listener(node, &session.listener) {
+        return Ok(());
+    }
+    Err(ResponseError::RebootstrapRequired)
 }
 
 /// A response with the supported and finalized features, which versions below 3 omit.

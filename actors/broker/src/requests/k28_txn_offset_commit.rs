@@ -1,4 +1,4 @@
-//! TxnOffsetCommit (key 28), versions 0–5: commits offsets that count once their transaction does.
+//! TxnOffsetCommit (key 28), versions 0–6: commits offsets that count once their transaction does.
 //!
 //! | version | added |
 //! |---|---|
@@ -6,6 +6,7 @@
 //! | 3 | member id, generation and instance id (KIP-447); flexible |
 //! | 4 | TRANSACTION_ABORTABLE (KIP-890) |
 //! | 5 | adds the group's partition to the transaction, in place of AddOffsetsToTxn (KIP-890) |
+//! | 6 | topic ids instead of names; GROUP_ID_NOT_FOUND and STALE_MEMBER_EPOCH (KIP-1319) |
 
 use std::sync::Arc;
 
@@ -24,12 +25,14 @@ use ottla_coordinator::runtime::Transaction;
 use ottla_coordinator::transaction::{
     AddMode, AddPartitions, Producer, TransactionVersion, TransactionalId,
 };
+use ottla_metadata::MetadataImage;
 use ottla_metadata::acl::Resource;
 use ottla_runtime::new_id;
 use ottla_wire::base::{ProducerEpoch, ProducerId, TopicPartition};
 use uuid::Uuid;
 
 use super::k08_offset_commit::{merge, split_unknown};
+use super::topic_ids::TopicIds;
 use super::{Request, group_call};
 use crate::node::Node;
 
@@ -48,18 +51,24 @@ const MAX_VERIFICATIONS: u32 = 3;
 
 pub(crate) fn handle(mut request: Request) {
     let Ok(mut body) = request.decode::<TxnOffsetCommitRequest>() else { return };
-    let denied = split_denied(&request, &mut body);
+    let ids = TopicIds::of(&request);
+    ids.resolve(body.topics.iter_mut().map(|topic| (&mut topic.name, topic.topic_id)));
+    let denied = split_denied(&request, &ids, &mut body);
     let caller = group_call::caller(&request, Uuid::nil());
-    let node = Arc::clone(&request.node);
-    node.commit_offsets_in_transaction(caller, body, move |mut response| {
+    let (node, image) = (Arc::<Node>::clone(&request.node), Arc::clone(&ids.image));
+    commit(node, &image, caller, body, move |mut response| {
         response.topics.extend(denied);
+        for topic in response.topics.iter_mut().filter(|_| ids.is_by_id) {
+            topic.topic_id = ids.id_of(&topic.name).unwrap_or_default();
+        }
         request.respond(&response);
     });
 }
 
-/// Removes the topics for which the client lacks a right, and returns their error entries.
+/// Removes the topics that have unknown ids or are denied, and returns their error entries.
 fn split_denied(
     request: &Request,
+    ids: &TopicIds,
     body: &mut TxnOffsetCommitRequest,
 ) -> Vec<TxnOffsetCommitResponseTopic> {
     let used =
@@ -67,7 +76,7 @@ fn split_denied(
     let allowed = used.into_iter().try_for_each(|it| request.authorize(it));
     let mut denied = Vec::new();
     body.topics.retain(|topic| {
-        let allowed = allowed.and_then(|()| request.authorize(Resource::topic(&topic.name)));
+        let allowed = allowed.and_then(|()| ids.check(request, &topic.name));
         let Err(error) = allowed else { return true };
         let failed = TxnOffsetCommitResponsePartition::default().with_error_code(error.code());
         let indexes = topic.partitions.iter().map(|it| it.partition_index);
@@ -79,35 +88,33 @@ fn split_denied(
     denied
 }
 
-impl Node {
-    /// Serves a TxnOffsetCommit request of version `caller.version`. `done` gets the response, on
-    /// any thread.
-    pub fn commit_offsets_in_transaction(
-        self: &Arc<Self>,
-        caller: Caller,
-        request: TxnOffsetCommitRequest,
-        done: impl FnOnce(TxnOffsetCommitResponse) + Send + 'static,
-    ) {
-        let version = caller.version;
-        let transactional_id = Arc::from(request.transactional_id.as_str());
-        let transaction = Transaction {
-            producer_id: ProducerId(request.producer_id.0),
-            producer_epoch: ProducerEpoch(request.producer_epoch),
-        };
-        let mut request = as_offset_commit(request);
-        let unknown = split_unknown(&mut request, &self.image.load(), |_| Ok(()));
-        let done = Box::new(move |response| done(as_response(merge(response, unknown), version)));
-        let node = Arc::clone(self);
-        let commit =
-            Commit { node, caller, transactional_id, transaction, request, verifications: 0, done };
-        if commit.request.topics.is_empty() {
-            (commit.done)(OffsetCommitResponse::default());
-        } else if transaction.producer_id.0 < 0 || transaction.producer_epoch.0 < 0 {
-            // No marker could ever end such a transaction, and verification may be disabled.
-            commit.reject(ResponseError::InvalidProducerIdMapping);
-        } else {
-            commit.send(None);
-        }
+/// Commits the offsets with the ids that their topics have in `image`. `done` gets the response, on
+/// any thread.
+fn commit(
+    node: Arc<Node>,
+    image: &MetadataImage,
+    caller: Caller,
+    request: TxnOffsetCommitRequest,
+    done: impl FnOnce(TxnOffsetCommitResponse) + Send + 'static,
+) {
+    let version = caller.version;
+    let transactional_id = Arc::from(request.transactional_id.as_str());
+    let transaction = Transaction {
+        producer_id: ProducerId(request.producer_id.0),
+        producer_epoch: ProducerEpoch(request.producer_epoch),
+    };
+    let mut request = as_offset_commit(request);
+    let unknown = split_unknown(&mut request, image, |_| Ok(()));
+    let done = Box::new(move |response| done(as_response(merge(response, unknown), version)));
+    let commit =
+        Commit { node, caller, transactional_id, transaction, request, verifications: 0, done };
+    if commit.request.topics.is_empty() {
+        (commit.done)(OffsetCommitResponse::default());
+    } else if transaction.producer_id.0 < 0 || transaction.producer_epoch.0 < 0 {
+        // No marker could ever end such a transaction, and verification may be disabled.
+        commit.reject(ResponseError::InvalidProducerIdMapping);
+    } else {
+        commit.send(None);
     }
 }
 
@@ -197,7 +204,7 @@ fn as_offset_commit(request: TxnOffsetCommitRequest) -> OffsetCommitRequest {
         .with_group_id(request.group_id)
         .with_member_id(request.member_id)
         .with_group_instance_id(request.group_instance_id)
-        .with_generation_id_or_member_epoch(request.generation_id)
+        .with_generation_id_or_member_epoch(request.generation_id_or_member_epoch)
         .with_topics(topics.collect())
 }
 

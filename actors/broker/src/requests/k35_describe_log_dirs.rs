@@ -22,7 +22,6 @@ use kafka_protocol::protocol::StrBytes;
 use ottla_metadata::acl::{Operation, Resource};
 use ottla_metadata::reports::{CleanerReport, DamageReport};
 use ottla_wire::base::{HashMap, HashSet, TopicPartition};
-use ottla_wire::codec::legacy::ADDED_FIELD_TAG;
 
 use super::Request;
 use crate::partition::FutureReplicaView;
@@ -73,8 +72,8 @@ async fn serve(request: Request, body: DescribeLogDirsRequest) {
     let steps = listed.iter().flat_map(|dir| &dir.logs).map(Vec::len).sum();
     request.offload_if_long(steps, move |request| {
         let results = listed.into_iter().map(|dir| {
-            let flag = is_cordoned(&request, &dir.path).then(|| (ADDED_FIELD_TAG, vec![1].into()));
-            describe(dir, &futures, &wanted).with_unknown_tagged_fields(flag.into_iter().collect())
+            let flag = is_cordoned(&request, &dir.path);
+            describe(dir, &futures, &wanted).with_is_cordoned(flag)
         });
         let mut response = DescribeLogDirsResponse::default().with_results(results.collect());
         if wants_report {

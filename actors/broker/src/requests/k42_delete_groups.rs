@@ -1,8 +1,9 @@
-//! DeleteGroups (key 42), versions 0–2: deletes empty groups and their offsets.
+//! DeleteGroups (key 42), versions 0–3: deletes empty groups and their offsets.
 //!
 //! | version | added |
 //! |---|---|
 //! | 2 | flexible |
+//! | 3 | an error message, which only a plug-in for topology descriptions causes (KIP-1331) |
 
 use std::sync::Arc;
 

@@ -31,7 +31,7 @@ pub(crate) fn handle(mut request: Request) {
     });
 }
 
-async fn unregister(request: &Request, node: BrokerId) -> Result<(), ApiError> {
+pub(super) async fn unregister(request: &Request, node: BrokerId) -> Result<(), ApiError> {
     let controller = &request.node.controller;
     let removal = RoleChange { node, role: QuorumRole::NonMember };
     check_quorum(request, removal).await?;

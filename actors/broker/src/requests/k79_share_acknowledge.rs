@@ -5,12 +5,13 @@
 //! | 2 | renewal (KIP-1222) |
 
 use kafka_protocol::error::ResponseError;
+use kafka_protocol::messages::share_acknowledge_response::{
+    LeaderIdAndEpoch, NodeEndpoint, PartitionData, ShareAcknowledgeTopicResponse as TopicData,
+};
+use kafka_protocol::messages::share_fetch_request::AcknowledgementBatch;
+use kafka_protocol::messages::{ShareAcknowledgeRequest, ShareAcknowledgeResponse};
 use ottla_coordinator::share_partition::{BACKLOG_EPOCH, EXCLUSIVE_EPOCH, OPEN_EPOCH};
 use ottla_metadata::acl::{Operation, Resource};
-use ottla_wire::messages::share_acknowledge_response::{
-    PartitionData, ShareAcknowledgeTopicResponse as TopicData,
-};
-use ottla_wire::messages::{ShareAcknowledgeRequest, ShareAcknowledgeResponse};
 
 use super::Request;
 use super::share_session::{Confirmations, Named, Redirects, Turn, identify};
@@ -53,7 +54,13 @@ pub(crate) fn handle(mut request: Request) {
     for topic in body.topics {
         for it in topic.partitions {
             let id = (topic.topic_id, it.partition_index);
-            named.entry(id).or_default().extend(it.acknowledgement_batches);
+            let batches = it.acknowledgement_batches.into_iter().map(|batch| {
+                AcknowledgementBatch::default()
+                    .with_first_offset(batch.first_offset)
+                    .with_last_offset(batch.last_offset)
+                    .with_acknowledge_types(batch.acknowledge_types)
+            });
+            named.entry(id).or_default().extend(batches);
         }
     }
     let confirmations = turn.acknowledge(&request, &named, body.is_renew_ack);
@@ -69,13 +76,28 @@ async fn respond(request: Request, mut response: ShareAcknowledgeResponse, all: 
     let mut redirects = Redirects::default();
     for (id @ (topic_id, partition_index), confirmation) in all {
         let error_code = confirmation.await.err().map_or(0, |error| error.code());
-        let current_leader = redirects.leader(&request, id, &[error_code]);
-        let data =
-            PartitionData { partition_index, error_code, error_message: None, current_leader };
+        let leader = redirects.leader(&request, id, &[error_code]);
+        let leader = LeaderIdAndEpoch::default()
+            .with_leader_id(leader.leader_id)
+            .with_leader_epoch(leader.leader_epoch);
+        let data = PartitionData::default()
+            .with_partition_index(partition_index)
+            .with_error_code(error_code)
+            .with_current_leader(leader);
         match response.responses.last_mut() {
             Some(topic) if topic.topic_id == topic_id => topic.partitions.push(data),
-            _ => response.responses.push(TopicData { topic_id, partitions: vec![data] }),
+            _ => {
+                let topic = TopicData::default().with_topic_id(topic_id);
+                response.responses.push(topic.with_partitions(vec![data]));
+            }
         }
     }
-    request.respond(&response.with_node_endpoints(redirects.0.into_values().collect()));
+    let endpoints = redirects.0.into_values().map(|node| {
+        NodeEndpoint::default()
+            .with_node_id(node.node_id)
+            .with_host(node.host)
+            .with_port(node.port)
+            .with_rack(node.rack)
+    });
+    request.respond(&response.with_node_endpoints(endpoints.collect()));
 }

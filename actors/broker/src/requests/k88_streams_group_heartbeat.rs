@@ -1,19 +1,24 @@
-//! StreamsGroupHeartbeat (key 88), version 0: membership in a streams group (KIP-1071).
+//! StreamsGroupHeartbeat (key 88), versions 0–1: membership in a streams group (KIP-1071).
+//!
+//! | version | added |
+//! |---|---|
+//! | 1 | the acceptable recovery lag; the status about missing client tags |
 //!
 //! The internal topics that the coordinator misses are created here, with the rights and the quota
 //! of the member.
 
 use kafka_protocol::error::ResponseError;
-use kafka_protocol::messages::CreateTopicsRequest;
 use kafka_protocol::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig};
+use kafka_protocol::messages::streams_group_heartbeat_request::TopicInfo;
+use kafka_protocol::messages::{
+    CreateTopicsRequest, StreamsGroupHeartbeatRequest, StreamsGroupHeartbeatResponse,
+};
 use kafka_protocol::protocol::StrBytes;
 use ottla_coordinator::group::{self, Response, topics_of_topology};
 use ottla_metadata::acl::{Operation, Resource};
 use ottla_metadata::{
     ApiError, MAX_PARTITIONS_PER_REQUEST, is_internal_topic, validate_topic_name,
 };
-use ottla_wire::messages::streams_group_heartbeat_request::TopicInfo;
-use ottla_wire::messages::{StreamsGroupHeartbeatRequest, StreamsGroupHeartbeatResponse};
 use tokio::sync::oneshot;
 use uuid::Uuid;
 

@@ -1,17 +1,25 @@
-//! StreamsGroupDescribe (key 89), version 0: the topology and members of streams groups (KIP-1071).
+//! StreamsGroupDescribe (key 89), versions 0–1: the topology and members of a group (KIP-1071).
+//!
+//! | version | added |
+//! |---|---|
+//! | 1 | the assignor (KIP-1357); the topology's description, which is never stored (KIP-1331) |
 
 use std::sync::Arc;
 
 use kafka_protocol::error::ResponseError;
-use kafka_protocol::messages::GroupId;
+use kafka_protocol::messages::streams_group_describe_response::DescribedGroup;
+use kafka_protocol::messages::{
+    GroupId, StreamsGroupDescribeRequest, StreamsGroupDescribeResponse,
+};
 use kafka_protocol::protocol::StrBytes;
 use ottla_coordinator::group::{self, Response};
 use ottla_metadata::acl::Resource;
 use ottla_wire::base::HashSet;
-use ottla_wire::messages::streams_group_describe_response::DescribedGroup;
-use ottla_wire::messages::{StreamsGroupDescribeRequest, StreamsGroupDescribeResponse};
 
 use super::{Request, group_call};
+
+/// The status of a topology description that was asked for and does not exist.
+const NOT_STORED: i8 = 1;
 
 /// Queries the coordinator of each group. A group that is named again appears once.
 pub(crate) fn handle(mut request: Request) {
@@ -41,6 +49,9 @@ async fn serve(request: Request, body: StreamsGroupDescribeRequest) {
         if body.include_authorized_operations && group.error_code == 0 {
             group.authorized_operations =
                 request.authorized_operations(Resource::group(&group.group_id));
+        }
+        if body.include_topology_description && group.error_code == 0 {
+            group.topology_description_status = NOT_STORED;
         }
         Some(group)
     });

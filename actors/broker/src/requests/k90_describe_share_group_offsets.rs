@@ -14,6 +14,18 @@ use std::time::Duration;
 
 use futures_util::{StreamExt, future, stream};
 use kafka_protocol::error::ResponseError;
+use kafka_protocol::messages::describe_share_group_offsets_request::{
+    DescribeShareGroupOffsetsRequestGroup as GroupQuery,
+    DescribeShareGroupOffsetsRequestTopic as TopicQuery,
+};
+use kafka_protocol::messages::describe_share_group_offsets_response::{
+    DescribeShareGroupOffsetsResponseGroup as GroupResult,
+    DescribeShareGroupOffsetsResponsePartition as PartitionResult,
+    DescribeShareGroupOffsetsResponseTopic as TopicResult,
+};
+use kafka_protocol::messages::{
+    DescribeShareGroupOffsetsRequest, DescribeShareGroupOffsetsResponse,
+};
 use ottla_coordinator::group::{Caller, ClientLibrary, ShareRequest};
 use ottla_coordinator::share_partition::QueueStatistics;
 use ottla_coordinator::share_state::ShareKey;
@@ -22,16 +34,7 @@ use ottla_metadata::acl::{Operation, Resource};
 use ottla_metadata::mirror::DEAD_LETTER_OWNER;
 use ottla_runtime::ReplyPort;
 use ottla_wire::base::{BrokerId, HashSet, LeaderEpoch, Offset, TopicId, TopicPartition};
-use ottla_wire::messages::describe_share_group_offsets_request::{
-    DescribeShareGroupOffsetsRequestGroup as GroupQuery,
-    DescribeShareGroupOffsetsRequestTopic as TopicQuery,
-};
-use ottla_wire::messages::describe_share_group_offsets_response::{
-    DescribeShareGroupOffsetsResponseGroup as GroupResult,
-    DescribeShareGroupOffsetsResponsePartition as PartitionResult,
-    DescribeShareGroupOffsetsResponseTopic as TopicResult,
-};
-use ottla_wire::messages::{DescribeShareGroupOffsetsRequest, DescribeShareGroupOffsetsResponse};
+use ottla_wire::messages::share_offset_tags::{Flag, OWNER, RANGES, STATISTICS, flagged_request};
 
 use super::fan_out::WINDOW;
 use super::{Request, share_call};
@@ -42,7 +45,7 @@ use crate::transaction::wire_topic;
 const LEADER_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The memory that one partition of a response takes.
-const PARTITION_BYTES: usize = 512;
+const PARTITION_BYTES: usize = 1_024;
 
 /// The timestamps of ListOffsets.
 const LATEST: i64 = -1;
@@ -59,20 +62,23 @@ pub(crate) fn handle(mut request: Request) {
 }
 
 async fn serve(mut request: Request, body: DescribeShareGroupOffsetsRequest) {
+    let [is_forwarded, only_topics, only_copied, with_state] =
+        [Flag::Forwarded, Flag::OnlyTopics, Flag::OnlyCopied, Flag::WithState]
+            .map(|flag| flag.is_set(&body));
     let mut groups = Vec::new();
     for query in body.groups {
         let mut group = GroupResult::default().with_group_id(query.group_id.clone());
-        match list_partitions(&request, query, body.only_copied).await {
+        match list_partitions(&request, query, only_copied).await {
             Ok(topics) => group.topics = topics,
             Err(error) => group.error_code = error.code(),
         }
         let count: usize = group.topics.iter().map(|topic| topic.partitions.len()).sum();
         let Some(reserved) = request.reserve(count * PARTITION_BYTES) else { return };
         request = reserved;
-        if !body.only_topics {
-            fill(&request.node, &mut group, body.is_forwarded).await;
+        if !only_topics {
+            fill(&request.node, &mut group, is_forwarded).await;
         }
-        if body.with_state && group.error_code == 0 {
+        if with_state && group.error_code == 0 {
             let bytes = add_state(&request, &mut group).await;
             let Some(reserved) = request.reserve(bytes) else { return };
             request = reserved;
@@ -90,7 +96,7 @@ async fn add_state(request: &Request, group: &mut GroupResult) -> usize {
         && let Some(owner) = request.node.image.load().group_config(&id).get(DEAD_LETTER_OWNER)
         && request.check(Operation::DescribeConfigs, Resource::group(&id)).is_ok()
     {
-        group.dead_letter_owner = owner.clone().into();
+        OWNER.set(&mut group.unknown_tagged_fields, &owner.clone().into());
     }
     let mut reads = Vec::new();
     for topic in &mut group.topics {
@@ -101,11 +107,11 @@ async fn add_state(request: &Request, group: &mut GroupResult) -> usize {
                 match request.node.persister.progress(&key).await {
                     Ok(progress) => {
                         result.start_offset = progress.start_offset().0;
-                        result.ranges = progress.encode_ranges();
+                        RANGES.set(&mut result.unknown_tagged_fields, &progress.encode_ranges());
                     }
                     Err(error) => result.error_code = error.code(),
                 }
-                result.ranges.len()
+                RANGES.get(&result.unknown_tagged_fields).len()
             });
         }
     }
@@ -128,7 +134,7 @@ async fn list_partitions(
         false => None,
     };
     let image = request.node.image.load();
-    let results = topics.into_iter().map(|TopicQuery { topic_name, mut partitions }| {
+    let results = topics.into_iter().map(|TopicQuery { topic_name, mut partitions, .. }| {
         let denied = request.authorize(Resource::topic(&topic_name)).err();
         let found = image.topic(&topic_name).filter(|_| denied.is_none());
         if let (Some(copied), Some(topic)) = (&copied, found) {
@@ -137,14 +143,11 @@ async fn list_partitions(
         let blank = PartitionResult::default()
             .with_start_offset(Offset::NONE.0)
             .with_error_code(denied.map_or(0, |error| error.code()));
-        TopicResult {
-            topic_id: found.map_or(TopicId::nil(), |topic| topic.id),
-            topic_name,
-            partitions: partitions
-                .iter()
-                .map(|it| blank.clone().with_partition_index(*it))
-                .collect(),
-        }
+        let partitions = partitions.iter().map(|it| blank.clone().with_partition_index(*it));
+        TopicResult::default()
+            .with_topic_id(found.map_or(TopicId::nil(), |topic| topic.id))
+            .with_topic_name(topic_name)
+            .with_partitions(partitions.collect())
     });
     Ok(results.collect())
 }
@@ -159,9 +162,10 @@ async fn all_topics(request: &Request, group: &str) -> Result<Vec<TopicQuery>, R
     let ids = ids.into_iter().filter(|id| !image.is_being_recovered(*id));
     let topics = ids.filter_map(|id| image.topic_by_id(id));
     let visible = topics.filter(|topic| request.is_authorized(Resource::topic(&topic.name)));
-    let queries = visible.map(|topic| TopicQuery {
-        topic_name: wire_topic(&topic.name),
-        partitions: (0..).take(topic.partitions.len()).collect(),
+    let queries = visible.map(|topic| {
+        TopicQuery::default()
+            .with_topic_name(wire_topic(&topic.name))
+            .with_partitions((0..).take(topic.partitions.len()).collect())
     });
     Ok(queries.collect())
 }
@@ -181,10 +185,11 @@ pub(crate) async fn describe_share_group(node: &Node, id: &str) -> GroupResult {
     let image = node.image.load_full();
     let blank = |index| PartitionResult::default().with_partition_index(index);
     let topics = ids.into_iter().flatten().filter_map(|id| image.topic_by_id(id));
-    let topics = topics.map(|topic| TopicResult {
-        topic_id: topic.id,
-        topic_name: wire_topic(&topic.name),
-        partitions: (0..).take(topic.partitions.len()).map(blank).collect(),
+    let topics = topics.map(|topic| {
+        TopicResult::default()
+            .with_topic_id(topic.id)
+            .with_topic_name(wire_topic(&topic.name))
+            .with_partitions((0..).take(topic.partitions.len()).map(blank).collect())
     });
     let group_id = kafka_protocol::messages::GroupId(id.to_owned().into());
     let mut group = GroupResult::default().with_group_id(group_id).with_topics(topics.collect());
@@ -222,16 +227,15 @@ async fn ask_leaders(node: &Node, group: &GroupResult) -> Results {
         for index in topic.partitions.iter().map(|it| it.partition_index) {
             let state = image.partition(&topic.topic_name, index).filter(|it| it.has_leader());
             if let Some(leader) = state.map(|it| it.leader).filter(|it| *it != node.broker_id) {
-                let query =
-                    TopicQuery { topic_name: topic.topic_name.clone(), partitions: vec![index] };
+                let query = TopicQuery::default()
+                    .with_topic_name(topic.topic_name.clone())
+                    .with_partitions(vec![index]);
                 queries.entry(leader).or_default().push(query);
             }
         }
     }
     let calls = queries.into_iter().map(|(leader, topics)| {
-        let groups = vec![GroupQuery { group_id: group.group_id.clone(), topics: Some(topics) }];
-        let request =
-            DescribeShareGroupOffsetsRequest { groups, is_forwarded: true, ..Default::default() };
+        let request = flagged_request(&group.group_id, Some(topics), &[Flag::Forwarded]);
         node.brokers.call(leader, 1..=1, request, LEADER_TIMEOUT)
     });
     let groups = future::join_all(calls).await.into_iter().flatten().flat_map(|it| it.groups);
@@ -259,13 +263,13 @@ async fn describe(node: &Node, key: ShareKey, at: TopicPartition, result: &mut P
     let Some(end) = offset(node, &at, LATEST).await else { return };
     if end == result.start_offset && !node.shares.is_active(&key) {
         result.lag = 0;
-        result.statistics = QueueStatistics::default().encode();
+        STATISTICS.set(&mut result.unknown_tagged_fields, &QueueStatistics::default().encode());
     } else if let Some(log_start) = offset(node, &at, EARLIEST).await {
         let unfinished = (end - result.start_offset).saturating_sub(summary.finished);
         // Retention may have overtaken an idle group.
         result.lag = unfinished.min(end - log_start).max(0);
         if let Some(statistics) = node.shares.statistics(&key, &at, summary.state_epoch).await {
-            result.statistics = statistics.encode();
+            STATISTICS.set(&mut result.unknown_tagged_fields, &statistics.encode());
         }
     }
 }

@@ -88,6 +88,8 @@ mod k89_streams_group_describe;
 mod k90_describe_share_group_offsets;
 mod k91_alter_share_group_offsets;
 mod k92_delete_share_group_offsets;
+mod k93_streams_group_topology_description_update;
+mod k94_unregister_controller;
 mod memory;
 mod message_sets;
 mod mirrors;

@@ -5,6 +5,8 @@ use std::sync::Arc;
 
 use kafka_protocol::error::ResponseError;
 use kafka_protocol::messages::GroupId;
+use kafka_protocol::messages::share_fetch_request::AcknowledgementBatch;
+use kafka_protocol::messages::share_fetch_response::{LeaderIdAndEpoch, NodeEndpoint};
 use kafka_protocol::protocol::StrBytes;
 use ottla_config::group_number;
 use ottla_coordinator::share_partition::{
@@ -15,8 +17,6 @@ use ottla_coordinator::share_state::ShareKey;
 use ottla_metadata::MetadataImage;
 use ottla_runtime::{ReplyFuture, ReplyPort};
 use ottla_wire::base::{BrokerId, TopicPartition};
-use ottla_wire::messages::share_fetch_request::AcknowledgementBatch;
-use ottla_wire::messages::share_fetch_response::{LeaderIdAndEpoch, NodeEndpoint};
 
 use super::{Request, advertise, share_call, targets};
 use crate::share::Acknowledge;
@@ -154,7 +154,8 @@ impl Redirects {
     ) -> LeaderIdAndEpoch {
         let has_moved = codes.contains(&ResponseError::NotLeaderOrFollower.code());
         let found = if has_moved { self.add(request, id) } else { None };
-        found.unwrap_or(LeaderIdAndEpoch { leader_id: -1, leader_epoch: -1 })
+        found
+            .unwrap_or_else(|| LeaderIdAndEpoch::default().with_leader_id(-1).with_leader_epoch(-1))
     }
 
     fn add(&mut self, request: &Request, (topic, index): PartitionId) -> Option<LeaderIdAndEpoch> {
@@ -162,12 +163,15 @@ impl Redirects {
         let state = image.partition(&image.topic_by_id(topic)?.name, index)?;
         let leader = Some(state.leader).filter(|it| *it != request.node.broker_id)?;
         let (endpoint, rack) = targets::leader_endpoint(&image, request, leader)?;
-        self.0.entry(leader).or_insert_with(|| NodeEndpoint {
-            node_id: leader.0.into(),
-            host: advertise::host(&request.node, request.peer, leader, endpoint).to_owned().into(),
-            port: endpoint.port.into(),
-            rack: rack.map(|rack| rack.to_owned().into()),
+        self.0.entry(leader).or_insert_with(|| {
+            let host = advertise::host(&request.node, request.peer, leader, endpoint);
+            NodeEndpoint::default()
+                .with_node_id(leader.0.into())
+                .with_host(host.to_owned().into())
+                .with_port(endpoint.port.into())
+                .with_rack(rack.map(|rack| rack.to_owned().into()))
         });
-        Some(LeaderIdAndEpoch { leader_id: leader.0, leader_epoch: state.leader_epoch.0 })
+        let found = LeaderIdAndEpoch::default().with_leader_id(leader.0);
+        Some(found.with_leader_epoch(state.leader_epoch.0))
     }
 }

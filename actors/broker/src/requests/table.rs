@@ -39,7 +39,8 @@ use super::{
 use super::{
     k76_share_group_heartbeat, k77_share_group_describe, k78_share_fetch, k79_share_acknowledge,
     k90_describe_share_group_offsets, k91_alter_share_group_offsets,
-    k92_delete_share_group_offsets,
+    k92_delete_share_group_offsets, k93_streams_group_topology_description_update,
+    k94_unregister_controller,
 };
 use crate::node::Node;
 use crate::protocol::{
@@ -377,13 +378,13 @@ static TABLE: &[Entry] = &[
     row(
         ApiKey::ShareFetch,
         Each(&[group(Read), topic(Read)]),
-        Cost::per_field::<ottla_wire::messages::ShareFetchRequest>(96),
+        Cost::per_field::<wire::ShareFetchRequest>(96),
         k78_share_fetch::handle,
     ),
     row(
         ApiKey::ShareAcknowledge,
         Each(&[group(Read), topic(Read)]),
-        Cost::per_field::<ottla_wire::messages::ShareAcknowledgeRequest>(96),
+        Cost::per_field::<wire::ShareAcknowledgeRequest>(96),
         k79_share_acknowledge::handle,
     ),
     row(
@@ -412,13 +413,13 @@ static TABLE: &[Entry] = &[
     row(
         ApiKey::StreamsGroupDescribe,
         Each(&[group(Describe), topic(Describe)]),
-        Cost::per_field::<ottla_wire::messages::StreamsGroupDescribeRequest>(256),
+        Cost::per_field::<wire::StreamsGroupDescribeRequest>(256),
         k89_streams_group_describe::handle,
     ),
     row(
         ApiKey::DescribeShareGroupOffsets,
         Each(&[group(Describe), topic(Describe)]),
-        Cost::per_field::<ottla_wire::messages::DescribeShareGroupOffsetsRequest>(256),
+        Cost::per_field::<wire::DescribeShareGroupOffsetsRequest>(256),
         k90_describe_share_group_offsets::handle,
     ),
     row(
@@ -432,6 +433,18 @@ static TABLE: &[Entry] = &[
         Each(&[group(Delete), topic(Read)]),
         Cost::per_field::<wire::DeleteShareGroupOffsetsRequest>(256),
         k92_delete_share_group_offsets::handle,
+    ),
+    row(
+        ApiKey::StreamsGroupTopologyDescriptionUpdate,
+        Each(&[group(Read)]),
+        Cost::Flat,
+        k93_streams_group_topology_description_update::handle,
+    ),
+    row(
+        ApiKey::UnregisterController,
+        admin(Alter, denied::unregister_controller),
+        Cost::Flat,
+        k94_unregister_controller::handle,
     ),
 ];
 
@@ -470,6 +483,7 @@ static CONTROLLERS: &[Entry] = &[
     as_for_clients(ApiKey::UnregisterBroker),
     as_for_clients(ApiKey::AddRaftVoter),
     as_for_clients(ApiKey::RemoveRaftVoter),
+    as_for_clients(ApiKey::UnregisterController),
 ];
 
 /// Whether `key` is served on the controller listener while the node starts. Other nodes may need
@@ -486,7 +500,7 @@ pub(crate) fn served_at(node: &Node, listener: &Listener) -> &'static [Entry] {
     if is_controller_listener(node, listener) { CONTROLLERS } else { TABLE }
 }
 
-fn is_controller_listener(node: &Node, listener: &Listener) -> bool {
+pub(super) fn is_controller_listener(node: &Node, listener: &Listener) -> bool {
     node.controller.cluster().is_some_and(|it| it.is_controller_listener(&listener.name))
 }
 

@@ -1,4 +1,4 @@
-//! The topic ids of OffsetCommit and OffsetFetch from version 10, for coordinators that use names.
+//! The topic ids of the requests about committed offsets, for coordinators that use names.
 
 use std::sync::Arc;
 
@@ -6,12 +6,10 @@ use kafka_protocol::error::ResponseError;
 use kafka_protocol::messages::TopicName;
 use ottla_metadata::MetadataImage;
 use ottla_metadata::acl::Resource;
+use ottla_wire::codec::ApiKey;
 use uuid::Uuid;
 
 use super::Request;
-
-/// The first version that has ids instead of names.
-const BY_ID: i16 = 10;
 
 /// Precedes an unknown id that stands in for a name. No topic's name has this character.
 const UNKNOWN: char = '#';
@@ -25,13 +23,13 @@ pub(super) struct TopicIds {
 
 impl TopicIds {
     pub(super) fn of(request: &Request) -> Self {
-        Self { image: request.node.image.load_full(), is_by_id: request.header.version >= BY_ID }
+        let since = if request.header.api_key == ApiKey::TxnOffsetCommit { 6 } else { 10 };
+        Self { image: request.node.image.load_full(), is_by_id: request.header.version >= since }
     }
 
-    /// Replaces the ids, which the codec has put in the place of the names, by the topics' names.
-    pub(super) fn resolve<'a>(&self, names: impl Iterator<Item = &'a mut TopicName>) {
-        for name in names.filter(|_| self.is_by_id) {
-            let id = Uuid::try_parse(name).unwrap_or_default();
+    /// Sets the name of each topic from its id.
+    pub(super) fn resolve<'a>(&self, topics: impl Iterator<Item = (&'a mut TopicName, Uuid)>) {
+        for (name, id) in topics.filter(|_| self.is_by_id) {
             name.0 = match self.image.topic_by_id(id) {
                 Some(topic) => topic.name.to_string().into(),
                 None => format!("{UNKNOWN}{id}").into(),

@@ -12,9 +12,9 @@ use std::sync::Arc;
 
 use actix::Message;
 use kafka_protocol::error::ResponseError;
+use kafka_protocol::messages::share_fetch_response::AcquiredRecords;
 use ottla_coordinator::share_partition::{Budget, Holder, Member, PartitionId, SharePartition};
 use ottla_wire::base::{Offset, Tick};
-use ottla_wire::messages::share_fetch_response::AcquiredRecords;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 

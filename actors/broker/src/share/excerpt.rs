@@ -5,10 +5,10 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 
 use bytes::Bytes;
+use kafka_protocol::messages::share_fetch_response::AcquiredRecords;
 use ottla_coordinator::share_partition::BatchExtent;
 use ottla_log::storage::LogSlice;
 use ottla_wire::base::Offset;
-use ottla_wire::messages::share_fetch_response::AcquiredRecords;
 use ottla_wire::record::{
     BatchHeader, BatchIter, RecordCursor, RecordIter, batch_crc, decompress, verify_crc,
 };

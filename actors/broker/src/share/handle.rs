@@ -5,7 +5,8 @@ use std::sync::atomic::AtomicUsize;
 use std::time::Duration;
 
 use kafka_protocol::error::ResponseError;
-use kafka_protocol::messages::{GroupId, TopicName};
+use kafka_protocol::messages::describe_share_group_offsets_request as describe;
+use kafka_protocol::messages::{GroupId, ShareAcknowledgeRequest, TopicName};
 use ottla_coordinator::share_partition::{
     BACKLOG_EPOCH, EXCLUSIVE_ANNOUNCE_MS, EXCLUSIVE_EPOCH, Holder, Member, QueueStatistics,
     SessionEnd, SessionKey, Sessions,
@@ -16,11 +17,7 @@ use ottla_runtime::{
     Child, LastResort, OfferError, Registry, ReplyPort, Route, Supervisor, offer, tell, timeout,
 };
 use ottla_wire::base::{BrokerId, TopicPartition};
-use ottla_wire::messages::describe_share_group_offsets_request::{
-    DescribeShareGroupOffsetsRequestGroup as GroupQuery,
-    DescribeShareGroupOffsetsRequestTopic as TopicQuery,
-};
-use ottla_wire::messages::{DescribeShareGroupOffsetsRequest, ShareAcknowledgeRequest};
+use ottla_wire::messages::share_offset_tags::{Flag, flagged_request};
 use parking_lot::{Mutex, MutexGuard};
 
 use super::messages::{Acknowledge, Inspect, SessionChanged};
@@ -91,11 +88,10 @@ impl Shares {
             self.route_without_member(key, &TopicPartition::new(topic.clone(), key.partition));
             return Some(());
         }
-        let topic_name = TopicName(topic.to_string().into());
-        let topics = Some(vec![TopicQuery { topic_name, partitions: vec![key.partition] }]);
-        let groups = vec![GroupQuery { group_id: GroupId(key.group.to_string().into()), topics }];
-        let request =
-            DescribeShareGroupOffsetsRequest { groups, is_forwarded: true, ..Default::default() };
+        let query = describe::DescribeShareGroupOffsetsRequestTopic::default()
+            .with_topic_name(TopicName(topic.to_string().into()))
+            .with_partitions(vec![key.partition]);
+        let request = flagged_request(&key.group, Some(vec![query]), &[Flag::Forwarded]);
         self.host().brokers.send(leader, 1..=1, request, 2 * INSPECT_TIMEOUT, drop);
         Some(())
     }

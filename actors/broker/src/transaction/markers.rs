@@ -36,9 +36,9 @@ use crate::partition::Partitions;
 use crate::partition::messages::{Append, AppendReply, SyncReplica};
 
 /// The tagged field of a marker in a request that says that it has a bumped epoch. Version 2 of the
-/// request has a field for this (KIP-1228), but `kafka-protocol` lacks that version. The number
-/// is low because the request decoder takes one above 4,096 for an excessive array count.
-pub(crate) const TRANSACTION_VERSION_TAG: i32 = ottla_wire::codec::legacy::ADDED_FIELD_TAG;
+/// request has a field for this (KIP-1228), but in that version Ottla 0.4.0 omits [`BOUND_TAG`].
+/// The number is low because the decoder takes one above 4,096 for an excessive array count.
+pub(crate) const TRANSACTION_VERSION_TAG: i32 = 1_000;
 
 /// The tagged field of a partition in a response that holds its [`MarkerBound`].
 pub(crate) const BOUND_TAG: i32 = 1_000;

@@ -8,6 +8,7 @@ use std::ops::RangeInclusive;
 use bytes::Bytes;
 use futures_util::future::join_all;
 use kafka_protocol::error::ResponseError;
+use kafka_protocol::messages::ApiKey;
 use kafka_protocol::protocol::Request;
 use ottla_wire::base::{BrokerId, TopicName, TopicPartition};
 use ottla_wire::codec::{WireError, decode_response};
@@ -36,6 +37,18 @@ pub(super) struct AnyCall {
     decode: Decode,
 }
 
+/// The highest version in which an admin client sends a request.
+fn last_version(key: i16) -> i16 {
+    match ApiKey::try_from(key) {
+        // The next versions have topic ids, and would drop the names that callers set.
+        Ok(ApiKey::OffsetCommit | ApiKey::OffsetFetch) => 9,
+        Ok(ApiKey::TxnOffsetCommit) => 5,
+        // In version 5, Ottla 0.4.0 ignores the tagged fields that ask for reports and scrubs.
+        Ok(ApiKey::DescribeLogDirs) => 4,
+        _ => i16::MAX,
+    }
+}
+
 impl AnyCall {
     pub(super) fn new<R>(
         versions: RangeInclusive<i16>,
@@ -49,7 +62,7 @@ impl AnyCall {
         Self {
             key: R::KEY,
             first_version: R::VERSIONS.min.max(*versions.start()),
-            last_version: R::VERSIONS.max.min(*versions.end()),
+            last_version: R::VERSIONS.max.min(*versions.end()).min(last_version(R::KEY)),
             build: Box::new(move |version| Box::new(build(version))),
             decode: Box::new(move |mut body, version| {
                 let response = decode_response::<R>(&mut body, version)?;

@@ -72,9 +72,8 @@ impl Admin {
         let code = |response: &OffsetFetchResponse| {
             response.groups.first().map_or(response.error_code, |group| group.error_code)
         };
-        // Use at most version 9, because OffsetFetch version 10 returns topic ids instead of names.
         let response =
-            self.request_with(Route::Coordinator(group.to_owned()), 9, build, code).await?;
+            self.request_with(Route::Coordinator(group.to_owned()), i16::MAX, build, code).await?;
         ClientError::check(code(&response))?;
         Ok(committed(&response))
     }
@@ -136,8 +135,7 @@ impl Admin {
             all.next().map_or(0, |partition| partition.error_code)
         };
         let route = Route::Coordinator(group.to_owned());
-        // Use at most version 9, because OffsetCommit version 10 takes topic ids instead of names.
-        let response = self.request_with(route, 9, move |_| request.clone(), code).await?;
+        let response = self.request_with(route, i16::MAX, move |_| request.clone(), code).await?;
         let results = response.topics.iter().flat_map(|topic| {
             topic.partitions.iter().map(|found| {
                 let partition = TopicPartition::new(topic.name.as_str(), found.partition_index);

@@ -3,15 +3,16 @@
 use std::collections::BTreeMap;
 
 use kafka_protocol::error::ResponseError;
-use kafka_protocol::messages::MetadataRequest;
-use kafka_protocol::messages::metadata_request::MetadataRequestTopic;
-use kafka_protocol::protocol::StrBytes;
-use ottla_wire::base::TopicId;
-use ottla_wire::messages::DescribeShareGroupOffsetsRequest;
-use ottla_wire::messages::describe_share_group_offsets_request::{
+use kafka_protocol::messages::describe_share_group_offsets_request::{
     DescribeShareGroupOffsetsRequestGroup, DescribeShareGroupOffsetsRequestTopic,
 };
-use ottla_wire::messages::describe_share_group_offsets_response as share;
+use kafka_protocol::messages::metadata_request::MetadataRequestTopic;
+use kafka_protocol::messages::{
+    DescribeShareGroupOffsetsRequest, MetadataRequest,
+    describe_share_group_offsets_response as share,
+};
+use kafka_protocol::protocol::StrBytes;
+use ottla_wire::base::TopicId;
 use tokio::time::{Instant, sleep};
 
 use crate::admin::{NewTopic, OffsetSpec, Refusal};

@@ -32,7 +32,7 @@ fn as_config_error(refusal: Refusal) -> Error {
 }
 
 /// Settings for [`Client::configure_queue`]. They apply to all members of a share group, in any
-/// language. Kafka 4.3 has no backoff, order by key or dead letters, and refuses these.
+/// language. Kafka refuses a backoff and order by key, and before 4.4 also dead letters.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[must_use]
 pub struct QueueSettings {

@@ -82,9 +82,8 @@ impl SerialConnection {
     ) -> Result<R::Response, ClientError> {
         let frame = self.negotiated.frame(version, request)?;
         let mut body = self.round_trip(&frame, max_wait).await?;
-        let schema_version = version.min(R::VERSIONS.max);
-        skip_header(&mut body, R::Response::header_version(schema_version))?;
-        Ok(decode_response::<R>(&mut body, schema_version)?)
+        skip_header(&mut body, R::Response::header_version(version))?;
+        Ok(decode_response::<R>(&mut body, version)?)
     }
 
     /// Like [`Self::call`], with the bodies of a flexible version that every broker supports.

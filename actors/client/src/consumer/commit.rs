@@ -14,10 +14,9 @@ use kafka_protocol::messages::offset_fetch_request::{
 use kafka_protocol::messages::{
     OffsetCommitRequest, OffsetCommitResponse, OffsetFetchRequest, OffsetFetchResponse,
 };
-use ottla_wire::base::{Bug, LeaderEpoch, Offset, TopicName, TopicPartition};
+use ottla_wire::base::{Bug, LeaderEpoch, Offset, TopicId, TopicName, TopicPartition};
 
 use super::ConsumerError;
-use super::by_id::{self, CommitById, FetchById, TopicIds};
 use super::outputs::text;
 use super::shared::Shared;
 use crate::ClientError;
@@ -25,8 +24,11 @@ use crate::cluster::{Cluster, Route};
 use crate::machine::fetcher::Position;
 use crate::machine::membership::Identity;
 
-/// The last version of OffsetCommit and OffsetFetch that uses topic names rather than ids.
-const MAX_VERSION: i16 = 9;
+pub(super) type TopicIds = BTreeMap<TopicName, TopicId>;
+
+/// The version of OffsetCommit and OffsetFetch that has topic ids instead of names, so that an
+/// offset in a deleted topic does not count for a new topic of that name.
+const BY_ID: i16 = 10;
 /// The last version of OffsetCommit in which an offset has a retention of its own.
 const WITH_RETENTION: i16 = 4;
 
@@ -148,13 +150,14 @@ impl Committer {
                     .with_retention_time_ms(retention_ms);
                 return connection.call(version, &request, timeout).await;
             }
-            let version = connection.version::<OffsetCommitRequest>(MAX_VERSION)?;
-            let named = commit_request(version, &self.group, identity, offsets);
-            let by_id = connection.version::<CommitById>(by_id::VERSION).ok();
-            match by_id.and_then(|_| CommitById::of(&named, &self.topic_ids)) {
-                Some(request) => connection.call(by_id::VERSION, &request, timeout).await,
-                None => connection.call(version, &named, timeout).await,
+            let newest = newest_version(&self.topic_ids, offsets.keys());
+            let version = connection.version::<OffsetCommitRequest>(newest)?;
+            let mut request = commit_request(version, &self.group, identity, offsets);
+            for topic in &mut request.topics {
+                topic.topic_id =
+                    self.topic_ids.get(topic.name.as_str()).copied().unwrap_or_default();
             }
+            connection.call(version, &request, timeout).await
         };
         let result = call.await.and_then(|response| first_error(&response).map_or(Ok(()), Err));
         if result.as_ref().is_err_and(is_coordinator_error) {
@@ -172,6 +175,14 @@ fn known_ids(cluster: &Cluster, names: &[TopicName]) -> TopicIds {
     let metadata = cluster.metadata();
     let ids = names.iter().filter_map(|name| Some((name.clone(), metadata.topic(name)?.id)));
     ids.filter(|(_, id)| !id.is_nil()).collect()
+}
+
+/// The newest version that can express a request about these partitions.
+fn newest_version<'a>(
+    ids: &TopicIds,
+    mut partitions: impl Iterator<Item = &'a TopicPartition>,
+) -> i16 {
+    if partitions.all(|it| ids.contains_key(&it.topic)) { BY_ID } else { BY_ID - 1 }
 }
 
 /// Whether the error concerns the group membership rather than the commit itself.
@@ -269,18 +280,22 @@ async fn fetch(
 ) -> Result<OffsetFetchResponse, ClientError> {
     let timeout = cluster.config().request_timeout;
     let connection = cluster.connection(&Route::Coordinator(group.to_owned())).await?;
-    let version = connection.version::<OffsetFetchRequest>(MAX_VERSION)?;
-    let (named, names) =
-        (fetch_request(version, group, partitions), topic_names(partitions.iter()));
-    let has_ids = connection.version::<FetchById>(by_id::VERSION).is_ok();
+    let names = topic_names(partitions.iter());
+    let has_ids = connection.version::<OffsetFetchRequest>(BY_ID)? == BY_ID;
     if has_ids && known_ids(cluster, &names).len() < names.len() {
         cluster.refresh(Some(&names), false).await?;
     }
     let ids = known_ids(cluster, &names);
-    let Some(request) = FetchById::of(&named, &ids).filter(|_| has_ids) else {
-        return connection.call(version, &named, timeout).await;
-    };
-    let mut response = connection.call(by_id::VERSION, &request, timeout).await?;
+    let version =
+        connection.version::<OffsetFetchRequest>(newest_version(&ids, partitions.iter()))?;
+    let mut request = fetch_request(version, group, partitions);
+    for topic in request.groups.iter_mut().flat_map(|group| group.topics.iter_mut().flatten()) {
+        topic.topic_id = ids.get(topic.name.as_str()).copied().unwrap_or_default();
+    }
+    let mut response = connection.call(version, &request, timeout).await?;
+    if version < BY_ID {
+        return Ok(response);
+    }
     let metadata = cluster.metadata();
     for topic in response.groups.iter_mut().flat_map(|group| &mut group.topics) {
         topic.name = text(metadata.name_of(topic.topic_id).ok_or(UNKNOWN_TOPIC_ID)?).into();

@@ -13,8 +13,8 @@ use ottla_wire::base::TopicName;
 use tokio::sync::oneshot;
 
 use super::ConsumerError;
-use super::by_id::TopicIds;
 use super::commit::Offsets;
+use super::commit::TopicIds;
 use super::listener::RebalanceListener;
 use crate::ClientError;
 use crate::cluster::Cluster;

@@ -2,7 +2,6 @@
 //! broker requests that this state needs, such as fetches, commits and heartbeats.
 
 mod batches;
-mod by_id;
 mod close;
 mod commit;
 mod config;

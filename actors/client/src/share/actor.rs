@@ -6,9 +6,9 @@ use std::time::Duration;
 use actix::{Actor, AsyncContext, Context};
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
+use kafka_protocol::messages::{ShareAcknowledgeRequest, ShareFetchRequest};
 use ottla_runtime::monotonic_ms;
 use ottla_wire::base::BrokerId;
-use ottla_wire::messages::{ShareAcknowledgeRequest, ShareFetchRequest};
 use tokio::time::{sleep, timeout};
 
 use super::member;

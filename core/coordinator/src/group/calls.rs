@@ -7,17 +7,15 @@ use kafka_protocol::messages::describe_groups_response::DescribedGroup;
 use kafka_protocol::messages::list_groups_response::ListedGroup;
 use kafka_protocol::messages::offset_fetch_request::OffsetFetchRequestGroup;
 use kafka_protocol::messages::offset_fetch_response::OffsetFetchResponseGroup;
+use kafka_protocol::messages::streams_group_heartbeat_request::TopicInfo;
 use kafka_protocol::messages::{
     ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse, HeartbeatRequest,
     HeartbeatResponse, JoinGroupRequest, JoinGroupResponse, LeaveGroupRequest, LeaveGroupResponse,
     OffsetCommitRequest, OffsetCommitResponse, OffsetDeleteRequest, OffsetDeleteResponse,
-    SyncGroupRequest, SyncGroupResponse, consumer_group_describe_response,
+    StreamsGroupHeartbeatRequest, StreamsGroupHeartbeatResponse, SyncGroupRequest,
+    SyncGroupResponse, consumer_group_describe_response, streams_group_describe_response,
 };
 use ottla_wire::base::{TopicId, TopicName};
-use ottla_wire::messages::streams_group_heartbeat_request::TopicInfo;
-use ottla_wire::messages::{
-    StreamsGroupHeartbeatRequest, StreamsGroupHeartbeatResponse, streams_group_describe_response,
-};
 use ottla_wire::record::Marker;
 use uuid::Uuid;
 

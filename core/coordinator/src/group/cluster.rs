@@ -34,6 +34,9 @@ pub trait Cluster: Send + Sync {
     /// The group's setting `name`, or else the broker's `group.<name>` if that is set explicitly.
     fn setting(&self, group: &str, name: &str) -> Option<i64>;
 
+    /// Like [`Self::setting`], for a list.
+    fn list_setting(&self, group: &str, name: &str) -> Vec<String>;
+
     /// Whether the log of a partition may still reach back to `offset`. A first call may say so
     /// only because it does not know better yet.
     fn is_within_log(&self, topic: &str, partition: i32, offset: i64) -> bool;
@@ -67,6 +70,10 @@ impl Cluster for EmptyCluster {
 
     fn setting(&self, _: &str, _: &str) -> Option<i64> {
         None
+    }
+
+    fn list_setting(&self, _: &str, _: &str) -> Vec<String> {
+        Vec::new()
     }
 
     fn is_within_log(&self, _: &str, _: i32, _: i64) -> bool {

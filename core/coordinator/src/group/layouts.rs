@@ -7,8 +7,6 @@ use kafka_protocol::protocol::StrBytes;
 use ottla_wire::base::{TopicId, TopicName};
 use ottla_wire::messages::field::{Explicit, Field};
 use ottla_wire::messages::schema::{RecordType, Schema};
-use ottla_wire::messages::streams_group_describe_response::Assignment;
-use ottla_wire::messages::streams_group_heartbeat_request::{Endpoint, KeyValue, Topology};
 
 use super::modern::Keys;
 
@@ -241,7 +239,7 @@ ottla_wire::flexible_structs! {
     }
 }
 
-// Streams groups. A topology and a target assignment are stored as the messages have them.
+// Streams groups. The structs that messages have too are encoded as in their version 0.
 ottla_wire::flexible_structs! {
     pub(super) struct StreamsEpochValue {
         epoch: i32;
@@ -278,5 +276,54 @@ ottla_wire::flexible_structs! {
         subtopology_id: StrBytes;
         partitions: Vec<i32>;
         assignment_epochs: Option<Vec<i32>>, tag 0;
+    }
+
+    pub(super) struct Assignment {
+        active_tasks: Vec<TaskIds>;
+        standby_tasks: Vec<TaskIds>;
+        warmup_tasks: Vec<TaskIds>;
+    }
+
+    pub(super) struct TaskIds {
+        subtopology_id: StrBytes;
+        partitions: Vec<i32>;
+    }
+
+    pub(super) struct Endpoint {
+        host: StrBytes;
+        port: u16;
+    }
+
+    pub(super) struct KeyValue {
+        key: StrBytes;
+        value: StrBytes;
+    }
+
+    pub(super) struct Topology {
+        epoch: i32;
+        subtopologies: Vec<Subtopology>;
+    }
+
+    pub(super) struct Subtopology {
+        subtopology_id: StrBytes;
+        source_topics: Vec<StrBytes>;
+        source_topic_regex: Vec<StrBytes>;
+        state_changelog_topics: Vec<TopicInfo>;
+        repartition_sink_topics: Vec<StrBytes>;
+        repartition_source_topics: Vec<TopicInfo>;
+        copartition_groups: Vec<CopartitionGroup>;
+    }
+
+    pub(super) struct TopicInfo {
+        name: StrBytes;
+        partitions: i32;
+        replication_factor: i16;
+        topic_configs: Vec<KeyValue>;
+    }
+
+    pub(super) struct CopartitionGroup {
+        source_topics: Vec<i16>;
+        source_topic_regex: Vec<i16>;
+        repartition_source_topics: Vec<i16>;
     }
 }

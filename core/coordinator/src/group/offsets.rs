@@ -31,6 +31,9 @@ use crate::runtime::Transaction;
 /// The first version that returns GROUP_ID_NOT_FOUND for an unknown group.
 const KNOWS_GROUP_ID_NOT_FOUND: i16 = 9;
 
+/// The first version of TxnOffsetCommit that returns that error, and STALE_MEMBER_EPOCH (KIP-1319).
+pub(super) const TXN_KNOWS_GROUP_ERRORS: i16 = 6;
+
 /// The maximum bytes that one commit may write. Every record repeats the group and topic names, so
 /// a small request can cause a large write; 100,000 partitions with long names are far below this.
 const MAX_COMMIT_BYTES: usize = 256 << 20;
@@ -190,7 +193,9 @@ impl GroupCoordinator {
             return slot.group.check_commit(request, caller.version, in_transaction);
         }
         let Some(group) = self.groups.get(request.group_id.as_str()) else {
-            let knows_code = !in_transaction && caller.version >= KNOWS_GROUP_ID_NOT_FOUND;
+            let since =
+                if in_transaction { TXN_KNOWS_GROUP_ERRORS } else { KNOWS_GROUP_ID_NOT_FOUND };
+            let knows_code = caller.version >= since;
             return match (generation < 0, knows_code) {
                 // A negative generation comes from an admin client or a manually assigned consumer;
                 // its commit creates a group without members.

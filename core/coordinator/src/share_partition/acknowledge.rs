@@ -3,8 +3,8 @@
 use std::ops::Range;
 
 use kafka_protocol::error::ResponseError;
+use kafka_protocol::messages::share_fetch_request::AcknowledgementBatch;
 use ottla_wire::base::{Offset, Tick};
-use ottla_wire::messages::share_fetch_request::AcknowledgementBatch;
 
 use super::exits::Exit;
 use super::{Holder, Reason, SharePartition};
@@ -44,7 +44,8 @@ pub fn parse_acknowledgements(
     may_renew: bool,
 ) -> Result<Vec<Acknowledgement>, ResponseError> {
     let (mut all, mut at) = (Vec::<Acknowledgement>::new(), 0);
-    for AcknowledgementBatch { first_offset, last_offset, acknowledge_types: types } in batches {
+    for AcknowledgementBatch { first_offset, last_offset, acknowledge_types: types, .. } in batches
+    {
         let is_valid = (at..=*last_offset).contains(first_offset)
             && *last_offset < i64::MAX
             && (types.len() == 1 || types.len() as i64 == last_offset - first_offset + 1);

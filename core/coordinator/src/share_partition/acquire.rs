@@ -6,8 +6,8 @@
 use std::ops::Range;
 use std::sync::Arc;
 
+use kafka_protocol::messages::share_fetch_response::AcquiredRecords;
 use ottla_wire::base::Tick;
-use ottla_wire::messages::share_fetch_response::AcquiredRecords;
 
 use super::SharePartition;
 use super::member::{Activity, Holding, MIN_WAIT_MS, Member};
@@ -64,7 +64,12 @@ impl Acquired {
             Some(it) if (it.last_offset + 1, it.delivery_count) == (span.first, delivery_count) => {
                 it.last_offset = last_offset;
             }
-            _ => self.records.push(AcquiredRecords { first_offset, last_offset, delivery_count }),
+            _ => self.records.push(
+                AcquiredRecords::default()
+                    .with_first_offset(first_offset)
+                    .with_last_offset(last_offset)
+                    .with_delivery_count(delivery_count),
+            ),
         }
     }
 }

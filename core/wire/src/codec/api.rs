@@ -1,5 +1,5 @@
 //! The supported APIs. Each is served from version 0, as in Kafka 3.9, up to the highest version
-//! of Kafka 4.3.
+//! of Kafka 4.4.
 
 use kafka_protocol::messages::ApiKey as LibraryKey;
 
@@ -19,7 +19,7 @@ pub struct Api {
 
 macro_rules! apis {
     ($($name:ident = $key:literal, $min:literal..=$max:literal;)*) => {
-        /// The key of a supported API. The enum of `kafka-protocol` lacks the streams group APIs.
+        /// The key of a supported API.
         #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
         #[allow(missing_docs, reason = "the variants are Kafka's names")]
         pub enum ApiKey {
@@ -61,7 +61,7 @@ apis! {
     DescribeGroups = 15, 0..=6;
     ListGroups = 16, 0..=5;
     SaslHandshake = 17, 0..=1;
-    ApiVersions = 18, 0..=4;
+    ApiVersions = 18, 0..=5;
     CreateTopics = 19, 2..=7;
     DeleteTopics = 20, 1..=6;
     DeleteRecords = 21, 0..=2;
@@ -71,7 +71,7 @@ apis! {
     AddOffsetsToTxn = 25, 0..=4;
     EndTxn = 26, 0..=5;
     WriteTxnMarkers = 27, 1..=2;
-    TxnOffsetCommit = 28, 0..=5;
+    TxnOffsetCommit = 28, 0..=6;
     DescribeAcls = 29, 1..=3;
     CreateAcls = 30, 1..=3;
     DeleteAcls = 31, 1..=3;
@@ -81,7 +81,7 @@ apis! {
     DescribeLogDirs = 35, 1..=5;
     SaslAuthenticate = 36, 0..=2;
     CreatePartitions = 37, 0..=3;
-    DeleteGroups = 42, 0..=2;
+    DeleteGroups = 42, 0..=3;
     ElectLeaders = 43, 0..=2;
     IncrementalAlterConfigs = 44, 0..=1;
     AlterPartitionReassignments = 45, 0..=1;
@@ -113,11 +113,13 @@ apis! {
     WriteShareGroupState = 85, 0..=1;
     DeleteShareGroupState = 86, 0..=0;
     ReadShareGroupStateSummary = 87, 0..=1;
-    StreamsGroupHeartbeat = 88, 0..=0;
-    StreamsGroupDescribe = 89, 0..=0;
+    StreamsGroupHeartbeat = 88, 0..=1;
+    StreamsGroupDescribe = 89, 0..=1;
     DescribeShareGroupOffsets = 90, 0..=1;
     AlterShareGroupOffsets = 91, 0..=0;
     DeleteShareGroupOffsets = 92, 0..=0;
+    StreamsGroupTopologyDescriptionUpdate = 93, 0..=0;
+    UnregisterController = 94, 0..=0;
 }
 
 impl ApiKey {

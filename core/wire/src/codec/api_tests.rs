@@ -1,9 +1,9 @@
-//! Checks the API table against Kafka 4.3's ApiVersions response.
+//! Checks the API table against Kafka 4.4's ApiVersions response.
 
 use super::{ApiKey, LibraryKey, TABLE};
 
-/// Kafka 4.3's ApiVersions response: key, min version, max version.
-const KAFKA_4_3: [(i16, i16, i16); 71] = [
+/// Kafka 4.4's ApiVersions response: key, min version, max version.
+const KAFKA_4_4: [(i16, i16, i16); 73] = [
     (0, 0, 13),
     (1, 4, 18),
     (2, 1, 11),
@@ -18,7 +18,7 @@ const KAFKA_4_3: [(i16, i16, i16); 71] = [
     (15, 0, 6),
     (16, 0, 5),
     (17, 0, 1),
-    (18, 0, 4),
+    (18, 0, 5),
     (19, 2, 7),
     (20, 1, 6),
     (21, 0, 2),
@@ -28,7 +28,7 @@ const KAFKA_4_3: [(i16, i16, i16); 71] = [
     (25, 0, 4),
     (26, 0, 5),
     (27, 1, 2),
-    (28, 0, 5),
+    (28, 0, 6),
     (29, 1, 3),
     (30, 1, 3),
     (31, 1, 3),
@@ -38,7 +38,7 @@ const KAFKA_4_3: [(i16, i16, i16); 71] = [
     (35, 1, 5),
     (36, 0, 2),
     (37, 0, 3),
-    (42, 0, 2),
+    (42, 0, 3),
     (43, 0, 2),
     (44, 0, 1),
     (45, 0, 1),
@@ -70,24 +70,26 @@ const KAFKA_4_3: [(i16, i16, i16); 71] = [
     (85, 0, 1),
     (86, 0, 0),
     (87, 0, 1),
-    (88, 0, 0),
-    (89, 0, 0),
+    (88, 0, 1),
+    (89, 0, 1),
     (90, 0, 1),
     (91, 0, 0),
     (92, 0, 0),
+    (93, 0, 0),
+    (94, 0, 0),
 ];
 
 #[test]
 fn the_table_holds_every_version_of_kafka() {
-    assert_eq!(TABLE.len(), KAFKA_4_3.len());
-    for (api, (key, min, max)) in TABLE.iter().zip(KAFKA_4_3) {
+    assert_eq!(TABLE.len(), KAFKA_4_4.len());
+    for (api, (key, min, max)) in TABLE.iter().zip(KAFKA_4_4) {
         assert_eq!((api.key as i16, api.max), (key, max));
         assert!(api.serves(min) && !api.serves(-1), "{}", api.name);
         assert_eq!(api.serves(0), !(76..=79).contains(&key), "{}", api.name);
-        if let Ok(library) = LibraryKey::try_from(key) {
-            assert_eq!(api.min, library.valid_versions().min.max(min), "{}", api.name);
-            assert_eq!(api.name, format!("{library:?}"));
-        }
+        let library = LibraryKey::try_from(key).unwrap();
+        assert_eq!(api.min, library.valid_versions().min.max(min), "{}", api.name);
+        assert!(api.max <= library.valid_versions().max, "{}", api.name);
+        assert_eq!(api.name, format!("{library:?}"));
     }
 }
 

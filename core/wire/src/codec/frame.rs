@@ -72,9 +72,7 @@ fn decode(
             Some(id)
         }
     };
-    if api_key.request_header_version(version) >= 2
-        && Conversion::of(api_key, version).is_none_or(Conversion::is_newer)
-    {
+    if api_key.request_header_version(version) >= 2 && Conversion::of(api_key, version).is_none() {
         skip_tags(frame)?;
     }
     Ok(RequestHeader { api_key, version, correlation_id, client_id })

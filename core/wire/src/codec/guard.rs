@@ -1,9 +1,10 @@
 //! Protects the `kafka-protocol` decoders from excessive element counts in untrusted input.
 //!
 //! The `kafka-protocol` library preallocates an array for its declared count before reading any
-//! element. `Guard` is the buffer that the library reads from: it passes on the same bytes, but
-//! inspects every count first. A count is *large* if it exceeds [`largest_count`]; a small count
-//! allocates little, and decoding fails when the input runs out.
+//! element. It bounds the count only by the remaining bytes, though an element may take 200 bytes.
+//! `Guard` is the buffer that the library reads from: it passes on the same bytes, but inspects
+//! every count first. A count is *large* if it exceeds [`largest_count`]; a small count allocates
+//! little, and decoding fails when the input runs out.
 //!
 //! - **Flexible versions** encode every count and length as an unsigned varint. A large one is
 //!   replaced by 1, which means "empty" for arrays, strings and bytes alike. If the library then

@@ -1,7 +1,7 @@
 //! Decoding of requests and encoding of responses.
 //!
-//! The `kafka-protocol` crate does the decoding, but preallocates arrays for whatever element count
-//! the input declares, so [`decode`] checks each count before the crate sees it. Byte fields share
+//! The `kafka-protocol` crate does the decoding, but preallocates an array for any count up to the
+//! bytes that remain, so [`decode`] checks each count before the crate sees it. Byte fields share
 //! the frame's buffer, so the records of a Produce request are never copied.
 #![deny(clippy::indexing_slicing)]
 

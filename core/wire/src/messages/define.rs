@@ -1,10 +1,10 @@
-//! The macros that declare messages.
+//! The macro that declares the layouts of records.
 
 /// Declares structs with public fields, `Default`, `with_` setters, a codec and a schema.
 ///
 /// A field is `name: Type [= default] [, since VERSION [, until VERSION]] [, tag TAG];`, and an
 /// `Option` is nullable. A field that a version lacks is left out, and unknown tags are skipped.
-/// Requests and responses are flexible in all versions; records may also use the classic encoding.
+/// `Encodable` and `Decodable` use the flexible encoding; `Field` also has the classic one.
 #[macro_export]
 macro_rules! flexible_structs {
     (@first $value:expr $(, $other:expr)?) => { $value };
@@ -123,31 +123,3 @@ macro_rules! flexible_structs {
         };
     )*};
 }
-
-/// Makes two structs the request and the response of an API.
-macro_rules! api {
-    ($key:ident, $min:literal..=$max:literal, $request:ty, $response:ty) => {
-        api!(@message $request, $min, $max, 2);
-        api!(@message $response, $min, $max, 1);
-
-        impl kafka_protocol::protocol::Request for $request {
-            const KEY: i16 = crate::codec::ApiKey::$key as i16;
-            type Response = $response;
-        }
-    };
-    (@message $message:ty, $min:literal, $max:literal, $header:literal) => {
-        impl kafka_protocol::protocol::Message for $message {
-            const VERSIONS: kafka_protocol::protocol::VersionRange =
-                kafka_protocol::protocol::VersionRange { min: $min, max: $max };
-            const DEPRECATED_VERSIONS: Option<kafka_protocol::protocol::VersionRange> = None;
-        }
-
-        impl kafka_protocol::protocol::HeaderVersion for $message {
-            fn header_version(_: i16) -> i16 {
-                $header
-            }
-        }
-    };
-}
-
-pub(super) use api;

@@ -1,13 +1,9 @@
 //! The flexible (KIP-482) and the classic encoding of each type that a message's field can have.
-//!
-//! Counts are read byte by byte and strings with `try_get_bytes`, as `kafka-protocol` reads them:
-//! the allocation guard of [`codec::decode`](crate::codec::decode) relies on that.
 
 use std::sync::Arc;
 
 pub use anyhow::Result as CodecResult;
 use bytes::Bytes;
-use kafka_protocol::messages::{BrokerId, GroupId, TopicName};
 use kafka_protocol::protocol::StrBytes;
 use kafka_protocol::protocol::buf::ByteBuf;
 pub use pastey::paste;
@@ -188,24 +184,6 @@ macro_rules! integers {
 integers!(i8: I8 try_get_i8, i16: I16 try_get_i16, u16: U16 try_get_u16);
 integers!(i32: I32 try_get_i32, i64: I64 try_get_i64);
 
-macro_rules! newtypes {
-    ($($newtype:ty: $kind:ident),*) => {$(
-        impl Field for $newtype {
-            const KIND: Kind = Kind::$kind;
-
-            fn write(&self, out: &mut Sink<'_>, version: Version) {
-                self.0.write(out, version);
-            }
-
-            fn read(input: &mut dyn ByteBuf, version: Version) -> Result<Self> {
-                Field::read(input, version).map(Self)
-            }
-        }
-    )*};
-}
-
-newtypes!(BrokerId: I32, GroupId: Text, TopicName: Text);
-
 impl Field for bool {
     const KIND: Kind = Kind::Bool;
 
@@ -258,7 +236,7 @@ impl Field for StrBytes {
     }
 }
 
-/// Not for requests and responses: it is copied straight from the input, without `try_get_bytes`.
+/// A copy, which does not keep the input in memory.
 impl Field for Arc<str> {
     const KIND: Kind = Kind::Text;
 
@@ -302,7 +280,6 @@ impl<T: Field> Field for Vec<T> {
 impl Nullable for Bytes {}
 impl Nullable for StrBytes {}
 impl Nullable for Arc<str> {}
-impl Nullable for GroupId {}
 impl<T: Field> Nullable for Vec<T> {}
 
 /// A nullable struct follows the byte 1. In a tagged field, null is the byte 0 for every type.

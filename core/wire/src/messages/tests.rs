@@ -1,14 +1,10 @@
-//! Compares the declared messages with the library's, and feeds them bad input.
+//! Tests of declared structs and of tagged fields.
 
 use bytes::Bytes;
 use kafka_protocol::messages as library;
 use kafka_protocol::protocol::{Decodable, Encodable};
-use proptest::prelude::*;
 
-use super::share_fetch_response::{AcquiredRecords, PartitionData, ShareFetchableTopicResponse};
-use super::streams_group_heartbeat_request::Endpoint;
 use super::*;
-use crate::codec::{WireError, decode, decode_response};
 
 fn encoded(message: &impl Encodable, version: i16) -> Bytes {
     let mut out = Vec::new();
@@ -18,25 +14,13 @@ fn encoded(message: &impl Encodable, version: i16) -> Bytes {
 }
 
 #[test]
-fn a_version_that_the_library_has_is_encoded_alike() {
-    let request = ShareFetchRequest::default().with_is_renew_ack(true);
-    assert_eq!(encoded(&request, 1), encoded(&library::ShareFetchRequest::default(), 1));
-    assert_eq!(decode(&mut encoded(&request, 2), 2), Ok(request));
-
-    // The records are longer than any count that the guard passes.
-    let partition = PartitionData::default()
-        .with_records(Some(vec![7; 300_000].into()))
-        .with_acquired_records(vec![AcquiredRecords::default().with_last_offset(9)]);
-    let topic = ShareFetchableTopicResponse::default().with_partitions(vec![partition]);
-    let response = ShareFetchResponse::default().with_responses(vec![topic]);
-    let theirs = decode_response::<library::ShareFetchRequest>(&mut encoded(&response, 1), 1);
-    let again = decode_response::<ShareFetchRequest>(&mut encoded(&theirs.unwrap(), 1), 1);
-    assert_eq!(again, Ok(response));
-}
-
-#[test]
 fn null_structs_and_tagged_fields_are_read_back() {
     crate::flexible_structs! {
+        struct Endpoint {
+            host: kafka_protocol::protocol::StrBytes;
+            port: u16;
+        }
+
         struct Example {
             endpoint: Option<Endpoint>;
             count: i16 = -1, tag 3;
@@ -71,19 +55,15 @@ fn a_subscription_has_the_librarys_encoding_in_every_version() {
 }
 
 #[test]
-fn the_guard_rejects_excessive_counts_and_strings() {
-    let mut body = Bytes::from_static(b"\xff\xff\xff\x7f\0\0");
-    let result = decode::<StreamsGroupDescribeRequest>(&mut body, 0);
-    assert!(matches!(result, Err(WireError::Count { .. })), "{result:?}");
-    let request = ShareFetchRequest::default().with_member_id(Some("m".repeat(40_000).into()));
-    assert_eq!(decode::<ShareFetchRequest>(&mut encoded(&request, 2), 2), Err(WireError::Text));
-}
+fn the_tags_of_share_offsets_keep_their_encoding() {
+    use share_offset_tags::{Flag, RANGES, STATISTICS, flagged_request};
+    let request = flagged_request("g", None, &[Flag::Forwarded, Flag::WithState]);
+    assert_eq!(*encoded(&request, 1), *b"\x02\x02g\0\0\x02\xe8\x07\x01\x01\x91\x08\x01\x01");
+    assert!(Flag::WithState.is_set(&request) && !Flag::OnlyCopied.is_set(&request));
 
-proptest! {
-    #[test]
-    fn noise_is_an_error_or_a_message(noise in prop::collection::vec(0u8..3, 0..200)) {
-        if let Ok(request) = decode::<StreamsGroupHeartbeatRequest>(&mut noise.into(), 0) {
-            prop_assert_eq!(decode(&mut encoded(&request, 0), 0), Ok(request));
-        }
-    }
+    let mut fields = Default::default();
+    STATISTICS.set(&mut fields, &Bytes::from("ab"));
+    RANGES.set(&mut fields, &Bytes::new());
+    assert_eq!([STATISTICS, RANGES].map(|tag| tag.get(&fields)), ["ab", ""]);
+    assert_eq!(Vec::from_iter(fields), [(1_000, Bytes::from("\x03ab"))]);
 }

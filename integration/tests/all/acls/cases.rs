@@ -2,7 +2,7 @@
 
 use bytes::{Bytes, BytesMut};
 use kafka_protocol::messages::*;
-use kafka_protocol::protocol::{Decodable, Message, Request, StrBytes};
+use kafka_protocol::protocol::{Decodable, Request, StrBytes};
 use ottla_integration::raw::{RawClient, batch};
 use ottla_wire::codec::ApiKey;
 use ottla_wire::codec::api::Api;
@@ -41,9 +41,6 @@ where
         if version < api.min {
             return send_old(client, api.key, version, build(api.min));
         }
-        if version > R::VERSIONS.max {
-            return send_new(client, api.key, version, build(version));
-        }
         with_codes(&client.call(version, &build(version)).unwrap())
     };
     Case {
@@ -59,53 +56,6 @@ fn with_codes(response: &dyn std::fmt::Debug) -> (String, Vec<i16>) {
     let codes = text.split("error_code: ").skip(1);
     let codes = codes.map(|rest| rest.split([',', ' ']).next().unwrap().parse().unwrap());
     (text.clone(), codes.collect())
-}
-
-/// Sends the version after the newest that `kafka-protocol` can encode, by editing that one.
-fn send_new<R: Request>(
-    client: &mut RawClient,
-    key: ApiKey,
-    version: i16,
-    previous: R,
-) -> (String, Vec<i16>)
-where
-    R::Response: std::fmt::Debug,
-{
-    // The first byte ends a flexible header.
-    let mut request = BytesMut::zeroed(1);
-    previous.encode(&mut request, version - 1).unwrap();
-    let end = request.len();
-    let (replaced, field) = match key {
-        ApiKey::OffsetCommit | ApiKey::OffsetFetch => {
-            let name = request.windows(2).position(|it| it == b"\x02t").unwrap();
-            (name..name + 2, id_of_t(client.port().unwrap()))
-        }
-        ApiKey::WriteTxnMarkers => (end - 2..end - 2, vec![0]),
-        ApiKey::AddRaftVoter => (end - 1..end - 1, vec![1]),
-        ApiKey::WriteShareGroupState => (end - 4..end - 4, vec![0; 4]),
-        _ => (0..0, Vec::new()),
-    };
-    let request = [&request[..replaced.start], &field[..], &request[replaced.end..]].concat();
-    let mut response = Bytes::from(call(client, key, version, &request)).slice(1..);
-    // The position of the error code in the responses that have gained a field.
-    let position = match key {
-        ApiKey::DescribeLogDirs => 4,
-        ApiKey::ReadShareGroupStateSummary => 22,
-        _ => {
-            let known = version.min(<R::Response as Message>::VERSIONS.max);
-            return with_codes(&R::Response::decode(&mut response, known).unwrap());
-        }
-    };
-    let code = i16::from_be_bytes([response[position], response[position + 1]]);
-    (String::from_utf8_lossy(&response).into_owned(), vec![code])
-}
-
-/// Looks up the id of the topic `t` as the administrator.
-fn id_of_t(port: u16) -> Vec<u8> {
-    let topic = metadata_request::MetadataRequestTopic::default().with_name(Some(text("t")));
-    let request = MetadataRequest::default().with_topics(Some(vec![topic]));
-    let response = RawClient::connect(port).unwrap().call(12, &request).unwrap();
-    response.topics[0].topic_id.as_bytes().to_vec()
 }
 
 /// Sends an old version that `kafka-protocol` lacks. `current` is the request in its oldest one.
@@ -181,7 +131,8 @@ const ALTER_CONFIGS: (&str, i16) = ("AlterConfigs Cluster kafka-cluster", 31);
 
 /// All cases. `t` describes the topic of that name.
 pub(super) fn all(t: &metadata_response::MetadataResponseTopic) -> Vec<Case> {
-    let areas = [records(t), topics(t), groups(), transactions(), settings(), cluster(), access()];
+    let areas =
+        [records(t), topics(t), groups(t), transactions(t), settings(), cluster(), access()];
     super::group_cases::all(t).into_iter().chain(areas.into_iter().flatten()).collect()
 }
 
@@ -299,8 +250,9 @@ pub(super) fn find_coordinator(
     }
 }
 
-fn groups() -> Vec<Case> {
+fn groups(t: &metadata_response::MetadataResponseTopic) -> Vec<Case> {
     use offset_fetch_request as fetch;
+    let id = t.topic_id;
     vec![
         case(&[DESCRIBE_G], find_coordinator(0, "g")),
         case(&[DESCRIBE_X], find_coordinator(1, "x")).only(1..=99),
@@ -312,18 +264,20 @@ fn groups() -> Vec<Case> {
         }),
         case(&[READ_G], |_| HeartbeatRequest::default().with_group_id(text("g"))),
         case(&[READ_G], |_| LeaveGroupRequest::default().with_group_id(text("g"))),
-        case(&[READ_G, READ_T], |_| {
-            let topic = offset_commit_request::OffsetCommitRequestTopic::default();
+        case(&[READ_G, READ_T], move |_| {
+            let topic =
+                offset_commit_request::OffsetCommitRequestTopic::default().with_topic_id(id);
             let topic = topic.with_name(text("t")).with_partitions(one());
             OffsetCommitRequest::default().with_group_id(text("g")).with_topics(vec![topic])
         }),
-        case(&[DESCRIBE_G, DESCRIBE_T], |version| {
+        case(&[DESCRIBE_G, DESCRIBE_T], move |version| {
             if version < 8 {
                 let topic = fetch::OffsetFetchRequestTopic::default().with_name(text("t"));
                 let topics = Some(vec![topic.with_partition_indexes(one())]);
                 return OffsetFetchRequest::default().with_group_id(text("g")).with_topics(topics);
             }
-            let topic = fetch::OffsetFetchRequestTopics::default().with_name(text("t"));
+            let topic =
+                fetch::OffsetFetchRequestTopics::default().with_name(text("t")).with_topic_id(id);
             let group = fetch::OffsetFetchRequestGroup::default().with_group_id(text("g"));
             let group = group.with_topics(Some(vec![topic.with_partition_indexes(one())]));
             OffsetFetchRequest::default().with_groups(vec![group])
@@ -343,7 +297,8 @@ fn groups() -> Vec<Case> {
     ]
 }
 
-fn transactions() -> Vec<Case> {
+fn transactions(t: &metadata_response::MetadataResponseTopic) -> Vec<Case> {
+    let id = t.topic_id;
     use add_partitions_to_txn_request::AddPartitionsToTxnTopic;
     use write_txn_markers_request::{WritableTxnMarker, WritableTxnMarkerTopic};
     let idempotent = |_| InitProducerIdRequest::default().with_transactional_id(None);
@@ -376,8 +331,9 @@ fn transactions() -> Vec<Case> {
         case(&[WRITE_X], |_| EndTxnRequest::default().with_transactional_id(text("x"))),
         case(&[ALTER], abort),
         case(&[CLUSTER_ACTION], abort),
-        case(&[WRITE_X, READ_G, READ_T], |_| {
-            let topic = txn_offset_commit_request::TxnOffsetCommitRequestTopic::default();
+        case(&[WRITE_X, READ_G, READ_T], move |_| {
+            let topic =
+                txn_offset_commit_request::TxnOffsetCommitRequestTopic::default().with_topic_id(id);
             TxnOffsetCommitRequest::default()
                 .with_transactional_id(text("x"))
                 .with_group_id(text("g"))
@@ -446,6 +402,7 @@ fn cluster() -> Vec<Case> {
         case(&[DESCRIBE], |_| DescribeQuorumRequest::default()),
         case(&[ALTER], |_| UpdateFeaturesRequest::default()),
         case(&[ALTER], |_| UnregisterBrokerRequest::default().with_broker_id(9.into())),
+        case(&[ALTER], |_| UnregisterControllerRequest::default().with_controller_id(9)),
         case(&[ALTER], |_| AddRaftVoterRequest::default()),
         case(&[ALTER], |_| RemoveRaftVoterRequest::default()),
     ]

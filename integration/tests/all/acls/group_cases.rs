@@ -3,9 +3,7 @@
 
 use kafka_protocol::messages::metadata_response::MetadataResponseTopic;
 use kafka_protocol::messages::*;
-use ottla_wire::messages::{
-    DescribeShareGroupOffsetsRequest, ShareAcknowledgeRequest, ShareFetchRequest,
-    StreamsGroupDescribeRequest, StreamsGroupHeartbeatRequest,
+use kafka_protocol::messages::{
     describe_share_group_offsets_request as offsets, share_acknowledge_request as acknowledge,
     share_fetch_request as fetch, streams_group_heartbeat_request as streams,
 };
@@ -17,7 +15,11 @@ const READ_QUEUE: (&str, i16) = ("Read Group queue", 30);
 const DESCRIBE_QUEUE: (&str, i16) = ("Describe Group queue", 30);
 
 pub(super) fn all(t: &MetadataResponseTopic) -> Vec<Case> {
-    [share_offsets(), membership(), queues(t), share_state(t)].into_iter().flatten().collect()
+    let description = case(&[("Read Group app", 30)], |_| {
+        StreamsGroupTopologyDescriptionUpdateRequest::default().with_group_id(text("app"))
+    });
+    let areas = [share_offsets(), membership(), queues(t), share_state(t)];
+    areas.into_iter().flatten().chain([description]).collect()
 }
 
 /// A join and a description for each type of group.
@@ -74,7 +76,7 @@ fn queues(t: &MetadataResponseTopic) -> Vec<Case> {
             .with_topics(vec![topic])
     };
     let mut accept = case(&[READ_QUEUE, READ_T], move |_| {
-        let batch = fetch::AcknowledgementBatch::default().with_acknowledge_types(vec![1]);
+        let batch = acknowledge::AcknowledgementBatch::default().with_acknowledge_types(vec![1]);
         let partition =
             acknowledge::AcknowledgePartition::default().with_acknowledgement_batches(vec![batch]);
         let topic = acknowledge::AcknowledgeTopic::default().with_topic_id(id);

@@ -1,15 +1,15 @@
 //! What the broker creates or writes for a group needs the rights of the client that asked for it.
 
+use kafka_protocol::messages::streams_group_heartbeat_request::{Subtopology, TopicInfo, Topology};
 use kafka_protocol::messages::{
     AlterConfigsRequest, FindCoordinatorRequest, IncrementalAlterConfigsRequest,
-    alter_configs_request as replace, incremental_alter_configs_request as change,
+    StreamsGroupHeartbeatRequest, alter_configs_request as replace,
+    incremental_alter_configs_request as change,
 };
 use ottla_config::{AuthorizerSettings, DEAD_LETTER_TOPIC};
 use ottla_integration::OttlaOptions;
 use ottla_integration::raw::RawClient;
 use ottla_integration::wait::wait_for;
-use ottla_wire::messages::StreamsGroupHeartbeatRequest;
-use ottla_wire::messages::streams_group_heartbeat_request::{Subtopology, TopicInfo, Topology};
 use serde_json::json;
 
 use super::cases::text;

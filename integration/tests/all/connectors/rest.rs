@@ -52,7 +52,7 @@ fn a_connector_is_paused_rewound_and_deleted_and_its_offsets_remain() {
     assert_eq!(rest.call("POST", "/connectors", &new).0, 201);
     expect("one\ntwo\ntwo\nthree\n", || content(&output));
     assert_eq!(call("POST", "/in/restart?includeTasks=True&onlyFailed=False").0, 202);
-    assert_eq!(rest.call("GET", "/", &Value::Null).1["version"], "4.3.0");
+    assert_eq!(rest.call("GET", "/", &Value::Null).1["version"], "4.4.0");
     broker.restart();
     append(&input, "four\n");
     expect("one\ntwo\ntwo\nthree\nfour\n", || content(&output));

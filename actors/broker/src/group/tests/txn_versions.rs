@@ -10,7 +10,7 @@ use kafka_protocol::messages::{
 };
 use ottla_wire::codec::ApiKey;
 
-use super::versions::{Client, ready, versions, with_broker};
+use super::versions::{Client, ready, topic_id, versions, with_broker};
 use super::*;
 
 const UNSTABLE: Result<i64, i16> = Err(88);
@@ -27,6 +27,7 @@ async fn start(client: &mut Client, id: &str, at: i64) -> TxnOffsetCommitRequest
     let partition = TxnOffsetCommitRequestPartition::default().with_committed_offset(at);
     let topic = TxnOffsetCommitRequestTopic::default()
         .with_name(text("t").into())
+        .with_topic_id(topic_id(client).await)
         .with_partitions(vec![partition]);
     TxnOffsetCommitRequest::default()
         .with_transactional_id(text(id).into())
@@ -55,7 +56,7 @@ async fn end(client: &mut Client, version: i16, of: &TxnOffsetCommitRequest, com
         .with_producer_id(of.producer_id)
         .with_producer_epoch(of.producer_epoch)
         .with_committed(commit);
-    assert_eq!(client.call(version, &end).await.error_code, 0);
+    assert_eq!(client.call(version.min(5), &end).await.error_code, 0);
     until(async || stable_offset(client).await != UNSTABLE).await;
 }
 
@@ -127,6 +128,14 @@ fn a_bad_commit_changes_nothing() {
         ] {
             assert_eq!(commit(&mut client, 5, &request).await, error.code(), "{request:?}");
             assert_eq!(stable_offset(&mut client).await, Ok(-1));
+        }
+        let mut unknown_id = good.clone();
+        unknown_id.topics[0].topic_id = uuid::Uuid::from_u128(7);
+        let no_group = good.with_generation_id_or_member_epoch(3).with_member_id(text("m"));
+        for (request, error) in [(unknown_id, E::UnknownTopicId), (no_group, E::GroupIdNotFound)] {
+            let topic = client.call(6, &request).await.topics.remove(0);
+            let expected = (request.topics[0].topic_id, error.code());
+            assert_eq!((topic.topic_id, topic.partitions[0].error_code), expected);
         }
     });
 }

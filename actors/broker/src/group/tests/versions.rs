@@ -10,14 +10,13 @@ use kafka_protocol::messages::offset_fetch_request::OffsetFetchRequestTopic;
 use kafka_protocol::messages::sync_group_request::SyncGroupRequestAssignment;
 use kafka_protocol::messages::{
     CreateTopicsRequest, DeleteGroupsRequest, DescribeGroupsRequest, FindCoordinatorRequest,
-    HeartbeatRequest, LeaveGroupRequest, ListGroupsRequest, OffsetDeleteRequest,
+    HeartbeatRequest, LeaveGroupRequest, ListGroupsRequest, MetadataRequest, OffsetDeleteRequest,
     OffsetFetchRequest, RequestHeader, ResponseHeader, SyncGroupRequest,
 };
 use kafka_protocol::protocol::{Decodable, Encodable, Request as ApiRequest};
 use ottla_log::storage::RealDisk;
 use ottla_wire::codec::ApiKey;
 use ottla_wire::codec::api::Api;
-use ottla_wire::codec::legacy::Conversion;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
@@ -86,7 +85,7 @@ pub(super) fn with_broker(test: impl AsyncFnOnce(Client)) {
 
 pub(super) fn versions(key: ApiKey) -> std::ops::RangeInclusive<i16> {
     let api = Api::find(key).expect("served");
-    api.min..=Conversion::of(key, api.max).map_or(api.max, Conversion::base)
+    api.min..=api.max
 }
 
 /// Returns the supported version of the API `key` that is closest to `round`.
@@ -106,6 +105,12 @@ pub(super) async fn ready(client: &mut Client) {
         tokio::time::sleep(std::time::Duration::from_millis(5)).await;
     }
     panic!("the coordinators never load");
+}
+
+/// The id of the topic `t`.
+pub(super) async fn topic_id(client: &mut Client) -> uuid::Uuid {
+    let all = client.call(12, &MetadataRequest::default().with_topics(None)).await.topics;
+    all.iter().find(|topic| !topic.is_internal).expect("the topic").topic_id
 }
 
 async fn join(client: &mut Client, version: i16, group: &str) -> (String, i32) {
@@ -196,14 +201,20 @@ fn offsets_are_fetched_in_every_version() {
         for version in versions(ApiKey::OffsetCommit) {
             let mut commit = committing(GROUP, i64::from(version));
             commit.topics.push(commit.topics[0].clone());
+            commit.topics[0].topic_id = topic_id(&mut client).await;
             commit.topics[1].name = text("nope").into();
             let response = client.call(version, &commit).await;
-            let code = |name: &str| {
-                let topic = response.topics.iter().find(|topic| *topic.name == *name);
+            let code = |is_known: bool| {
+                let mut topics = response.topics.iter();
+                let topic =
+                    topics.find(|it| is_known == (*it.name == *"t" || !it.topic_id.is_nil()));
                 topic.expect("answered").partitions[0].error_code
             };
-            let unknown = ResponseError::UnknownTopicOrPartition.code();
-            assert_eq!((code("t"), code("nope")), (0, unknown), "commit v{version}");
+            let unknown = match version {
+                ..10 => ResponseError::UnknownTopicOrPartition,
+                _ => ResponseError::UnknownTopicId,
+            };
+            assert_eq!((code(true), code(false)), (0, unknown.code()), "commit v{version}");
         }
         for version in versions(ApiKey::OffsetFetch) {
             let mut request = OffsetFetchRequest::default();
@@ -213,7 +224,7 @@ fn offsets_are_fetched_in_every_version() {
                     .with_topics(None);
                 request.groups = vec![group];
                 let response = client.call(version, &request).await;
-                assert_eq!(response.groups[0].topics[0].partitions[0].committed_offset, 9);
+                assert_eq!(response.groups[0].topics[0].partitions[0].committed_offset, 10);
                 continue;
             }
             let topic = OffsetFetchRequestTopic::default()
@@ -224,7 +235,7 @@ fn offsets_are_fetched_in_every_version() {
             let response = client.call(version, &request).await;
             let offsets: Vec<i64> =
                 response.topics[0].partitions.iter().map(|p| p.committed_offset).collect();
-            assert_eq!(offsets, [9, -1], "fetch v{version}");
+            assert_eq!(offsets, [10, -1], "fetch v{version}");
         }
     });
 }

@@ -4,9 +4,9 @@ use std::collections::BTreeMap;
 
 use bytes::BufMut;
 use kafka_protocol::error::ResponseError;
+use kafka_protocol::messages::share_fetch_response::{LeaderIdAndEpoch, NodeEndpoint};
 use ottla_coordinator::share_partition::PartitionId;
 use ottla_metadata::quota::QuotaKind;
-use ottla_wire::messages::share_fetch_response::{LeaderIdAndEpoch, NodeEndpoint};
 
 use super::super::Request;
 use super::super::k01_fetch::Out;

@@ -14,10 +14,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use kafka_protocol::error::ResponseError;
+use kafka_protocol::messages::{ShareFetchRequest, ShareFetchResponse};
 use ottla_coordinator::group::ClientLibrary;
 use ottla_coordinator::share_partition::{Budget, FetchStyle, OPEN_EPOCH, PartitionId, SessionEnd};
 use ottla_runtime::{monotonic_ms, timeout};
-use ottla_wire::messages::{ShareFetchRequest, ShareFetchResponse};
 
 use super::Request;
 use super::k01_fetch::{LOW_MEMORY_WAIT_MS, MAX_WAIT_MS, PARTITION_BYTES, aligned_deadline_ms};

@@ -5,7 +5,7 @@ use ottla_wire::record::Compression;
 
 use crate::machine::Strategy;
 
-/// The settings of an `Accumulator`, with Kafka 4.3's defaults.
+/// The settings of an `Accumulator`, with Kafka 4.4's defaults.
 #[derive(Clone, Debug)]
 pub struct AccumulatorConfig {
     /// The size in bytes at which a batch is sent (`batch.size`).

@@ -68,7 +68,7 @@ impl IsolationLevel {
     }
 }
 
-/// The settings of a `Fetcher`, with Kafka 4.3's defaults.
+/// The settings of a `Fetcher`, with Kafka 4.4's defaults.
 #[derive(Clone, Debug)]
 pub struct FetcherConfig {
     /// The number of bytes that a broker waits for before it responds (`fetch.min.bytes`).

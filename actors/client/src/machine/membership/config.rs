@@ -17,7 +17,7 @@ pub enum GroupProtocol {
     ConsumerWithAssignor(String),
 }
 
-/// The settings of a `Membership`, with Kafka 4.3's defaults.
+/// The settings of a `Membership`, with Kafka 4.4's defaults.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct MembershipConfig {
     /// The group id (`group.id`).

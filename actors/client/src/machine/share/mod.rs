@@ -10,8 +10,8 @@ mod session;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use kafka_protocol::error::ResponseError;
+use kafka_protocol::messages::{ShareAcknowledgeRequest, ShareFetchRequest};
 use ottla_wire::base::{BrokerId, TopicId, TopicName, TopicPartition};
-use ottla_wire::messages::{ShareAcknowledgeRequest, ShareFetchRequest};
 pub(crate) use record::PartitionId;
 use record::Receipt;
 pub use record::{AcknowledgeType, ShareRecord};

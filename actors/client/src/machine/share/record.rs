@@ -2,8 +2,8 @@
 
 use std::ops::{Deref, RangeInclusive};
 
+use kafka_protocol::messages::share_fetch_response::PartitionData;
 use ottla_wire::base::{BrokerId, Offset, TopicId, TopicPartition};
-use ottla_wire::messages::share_fetch_response::PartitionData;
 
 use crate::machine::fetcher::{ConsumerRecord, FetchError, FetchedRecords, IsolationLevel};
 

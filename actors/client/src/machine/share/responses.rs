@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::mem::take;
 
 use kafka_protocol::error::ResponseError;
+use kafka_protocol::messages::{ShareAcknowledgeResponse, ShareFetchResponse};
 use ottla_wire::base::BrokerId;
-use ottla_wire::messages::{ShareAcknowledgeResponse, ShareFetchResponse};
 
 use super::record::{Acquired, Receipt};
 use super::session::{Lock, Range};

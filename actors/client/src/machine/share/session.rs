@@ -2,12 +2,14 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use ottla_wire::base::HashMap;
-use ottla_wire::messages::share_acknowledge_request::{AcknowledgePartition, AcknowledgeTopic};
-use ottla_wire::messages::share_fetch_request::{
+use kafka_protocol::messages::share_acknowledge_request::{
+    self as acknowledge, AcknowledgePartition, AcknowledgeTopic,
+};
+use kafka_protocol::messages::share_fetch_request::{
     AcknowledgementBatch, FetchPartition, FetchTopic, ForgottenTopic,
 };
-use ottla_wire::messages::{ShareAcknowledgeRequest, ShareFetchRequest};
+use kafka_protocol::messages::{ShareAcknowledgeRequest, ShareFetchRequest};
+use ottla_wire::base::HashMap;
 
 use super::record::{AcknowledgeType, PartitionId, Receipt};
 use crate::machine::by_topic;
@@ -88,11 +90,20 @@ impl Acknowledgements {
 
     fn alone(&self) -> Vec<AcknowledgeTopic> {
         let topics = by_topic(self.ranges.keys()).into_iter().map(|(topic_id, indexes)| {
-            let partitions = indexes.into_iter().map(|index| AcknowledgePartition {
-                partition_index: index,
-                acknowledgement_batches: self.batches((topic_id, index)),
+            let partitions = indexes.into_iter().map(|index| {
+                let batches = self.batches((topic_id, index)).into_iter().map(|batch| {
+                    acknowledge::AcknowledgementBatch::default()
+                        .with_first_offset(batch.first_offset)
+                        .with_last_offset(batch.last_offset)
+                        .with_acknowledge_types(batch.acknowledge_types)
+                });
+                AcknowledgePartition::default()
+                    .with_partition_index(index)
+                    .with_acknowledgement_batches(batches.collect())
             });
-            AcknowledgeTopic { topic_id, partitions: partitions.collect() }
+            AcknowledgeTopic::default()
+                .with_topic_id(topic_id)
+                .with_partitions(partitions.collect())
         });
         topics.collect()
     }
@@ -107,14 +118,12 @@ impl Acknowledgements {
                 {
                     it.last_offset = last_offset;
                 }
-                _ => {
-                    let acknowledge_types = vec![code];
-                    batches.push(AcknowledgementBatch {
-                        first_offset,
-                        last_offset,
-                        acknowledge_types,
-                    });
-                }
+                _ => batches.push(
+                    AcknowledgementBatch::default()
+                        .with_first_offset(first_offset)
+                        .with_last_offset(last_offset)
+                        .with_acknowledge_types(vec![code]),
+                ),
             }
         }
         batches

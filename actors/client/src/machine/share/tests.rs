@@ -1,11 +1,11 @@
 //! Tests of what a share consumer acquires, acknowledges and confirms.
 #![expect(clippy::indexing_slicing, reason = "a test may panic")]
 
-use ottla_wire::base::{LeaderEpoch, Offset};
-use ottla_wire::messages::share_fetch_response::*;
-use ottla_wire::messages::{
+use kafka_protocol::messages::share_fetch_response::*;
+use kafka_protocol::messages::{
     ShareAcknowledgeResponse, ShareFetchResponse, share_acknowledge_response as acknowledge,
 };
+use ottla_wire::base::{LeaderEpoch, Offset};
 use ottla_wire::record::{BatchBuilder, Compression};
 
 use super::*;
@@ -48,11 +48,15 @@ fn deliver(
     bytes: Vec<u8>,
     range: [i64; 2],
 ) -> Vec<ShareRecord> {
-    let range =
-        AcquiredRecords { first_offset: range[0], last_offset: range[1], delivery_count: 1 };
+    let range = AcquiredRecords::default()
+        .with_first_offset(range[0])
+        .with_last_offset(range[1])
+        .with_delivery_count(1);
     let data = PartitionData::default().with_records(Some(bytes.into()));
     let partitions = vec![data.with_acquired_records(vec![range])];
-    let topics = vec![ShareFetchableTopicResponse { topic_id: TOPIC_ID, partitions }];
+    let topics = vec![
+        ShareFetchableTopicResponse::default().with_topic_id(TOPIC_ID).with_partitions(partitions),
+    ];
     fetcher.on_fetched(now, BROKER, &ShareFetchResponse::default().with_responses(topics));
     fetcher.take(now, 10)
 }
@@ -129,8 +133,9 @@ fn a_lost_lock_does_not_fail_the_records_of_other_fetches() {
             assert_eq!(sent(&mut fetcher, 0), [(first, last, kind as i8)]);
             assert!(!fetcher.is_settled(1));
             let partitions = vec![acknowledge::PartitionData::default().with_error_code(code)];
-            let topic =
-                acknowledge::ShareAcknowledgeTopicResponse { topic_id: TOPIC_ID, partitions };
+            let topic = acknowledge::ShareAcknowledgeTopicResponse::default()
+                .with_topic_id(TOPIC_ID)
+                .with_partitions(partitions);
             let response = ShareAcknowledgeResponse::default().with_responses(vec![topic]);
             fetcher.on_acknowledged(0, BROKER, &response);
         }

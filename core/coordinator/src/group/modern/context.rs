@@ -13,7 +13,7 @@ pub(crate) struct Context<'a> {
     pub(crate) settings: &'a GroupSettings,
     /// The effects to start once the step's records are committed.
     pub(crate) effects: Vec<Effect>,
-    pub(super) memory: &'a MemberMemory,
+    pub(crate) memory: &'a MemberMemory,
     pub(super) records: Vec<EncodedRecord>,
     pub(super) wake: Option<u64>,
 }

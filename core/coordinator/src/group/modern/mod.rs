@@ -26,5 +26,5 @@ pub(crate) use group::{Current, Group, Member, MemberState, Profile};
 pub(crate) use kind::{Keys, Kind, Partition, Target};
 pub(crate) use membership::{Heartbeat, MAX_STRING_BYTES, STATIC_LEAVE_EPOCH};
 pub(crate) use reconcile::Outcome;
-pub(super) use records::{by_topic, decode, encode, read_partitions, write_partitions};
+pub(super) use records::{by_topic, decode, read_partitions, write_partitions};
 pub(crate) use registry::{Entry, Slot};

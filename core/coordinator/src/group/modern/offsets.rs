@@ -11,6 +11,7 @@ use kafka_protocol::messages::offset_fetch_request::OffsetFetchRequestGroup;
 
 use super::{Current, Group, Kind, Member};
 use crate::group::GroupType;
+use crate::group::offsets::TXN_KNOWS_GROUP_ERRORS;
 
 /// The first version of OffsetCommit that has member epochs.
 const HAS_MEMBER_EPOCH: i16 = 9;
@@ -33,8 +34,9 @@ impl<K: Kind> Group<K> {
         }
         let member = self.members.get(request.member_id.as_str());
         let member = member.ok_or(ResponseError::UnknownMemberId)?;
-        let knows_epochs = !in_transaction && !member.is_classic();
-        if knows_epochs && version < HAS_MEMBER_EPOCH {
+        let since = if in_transaction { TXN_KNOWS_GROUP_ERRORS } else { HAS_MEMBER_EPOCH };
+        let knows_epochs = !member.is_classic() && version >= since;
+        if !in_transaction && !member.is_classic() && !knows_epochs {
             return Err(ResponseError::UnsupportedVersion);
         }
         let partitions = request.topics.iter().flat_map(|topic| {

@@ -43,7 +43,7 @@ impl<'a> Key<'a> {
 }
 
 /// Encodes a value behind its version.
-pub(crate) fn encode(value: &impl Field) -> Bytes {
+fn encode(value: &impl Field) -> Bytes {
     prefixed::encode_value(VERSION, value)
 }
 

@@ -1,6 +1,6 @@
 //! The records of offsets and classic groups in `__consumer_offsets`.
 //!
-//! The versions written match Kafka 4.3 (`GroupCoordinatorRecordHelpers`): version 4 for offsets,
+//! The versions written match Kafka 4.4 (`GroupCoordinatorRecordHelpers`): version 4 for offsets,
 //! or version 1 if the request set its own retention time, and version 3 for groups.
 
 mod decode;

@@ -3,14 +3,16 @@
 use std::collections::BTreeMap;
 use std::hash::{DefaultHasher, Hasher};
 
-use ottla_wire::messages::field::{Field, Version};
-use ottla_wire::messages::streams_group_heartbeat_response::{
-    Endpoint, EndpointToPartitions, TaskIds, TopicPartition,
+use kafka_protocol::messages::streams_group_heartbeat_response::{
+    EndpointToPartitions, TopicPartition,
 };
+use kafka_protocol::protocol::Encodable;
 
 use super::layout::Layout;
+use super::records::recast;
 use super::tasks::{self, Task};
 use crate::group::coordinator::wire_string;
+use crate::group::layouts::{Endpoint, TaskIds};
 
 /// The partitions of each endpoint (`application.server`).
 #[derive(Debug)]
@@ -29,7 +31,7 @@ impl Endpoints {
     ) -> Self {
         let mut by_address = BTreeMap::new();
         for (endpoint, assigned) in members {
-            let new = || EndpointToPartitions::default().with_user_endpoint(endpoint.clone());
+            let new = || EndpointToPartitions::default().with_user_endpoint(recast(endpoint));
             let entry =
                 by_address.entry((endpoint.host.as_str(), endpoint.port)).or_insert_with(new);
             let lists = tasks::to_lists(assigned.keys());
@@ -37,8 +39,11 @@ impl Endpoints {
             add_inputs(&lists.standby_tasks, layout, &mut entry.standby_partitions);
         }
         let table: Vec<_> = by_address.into_values().collect();
-        let mut hasher = DefaultHasher::new();
-        Field::write(&table, &mut |bytes| hasher.write(bytes), Version::flexible(0));
+        let (mut hasher, mut encoded) = (DefaultHasher::new(), Vec::new());
+        for entry in &table {
+            entry.encode(&mut encoded, 0).expect("version 0 has all the fields");
+        }
+        hasher.write(&encoded);
         let epoch = if table.is_empty() { 0 } else { ((hasher.finish() >> 33) as i32).max(1) };
         Self { epoch, table }
     }
@@ -47,10 +52,11 @@ impl Endpoints {
 fn add_inputs(list: &[TaskIds], layout: &Layout, out: &mut Vec<TopicPartition>) {
     for ids in list {
         let Some(tasks) = layout.tasks.get(ids.subtopology_id.as_str()) else { continue };
-        out.extend(tasks.inputs.iter().map(|topic| TopicPartition {
-            topic: wire_string(&topic.name).into(),
-            partitions:
-                ids.partitions.iter().copied().filter(|it| *it < topic.partitions).collect(),
+        out.extend(tasks.inputs.iter().map(|topic| {
+            let partitions = ids.partitions.iter().copied().filter(|it| *it < topic.partitions);
+            TopicPartition::default()
+                .with_topic(wire_string(&topic.name).into())
+                .with_partitions(partitions.collect())
         }));
     }
 }

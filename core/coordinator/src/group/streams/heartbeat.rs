@@ -3,28 +3,33 @@
 use std::sync::Arc;
 
 use kafka_protocol::error::ResponseError;
-use ottla_wire::base::Tick;
-use ottla_wire::messages::field::{Field, Version};
-use ottla_wire::messages::streams_group_heartbeat_request::Topology;
-use ottla_wire::messages::streams_group_heartbeat_response::Status;
-use ottla_wire::messages::{
+use kafka_protocol::messages::streams_group_heartbeat_request::Topology;
+use kafka_protocol::messages::streams_group_heartbeat_response::Status;
+use kafka_protocol::messages::{
     StreamsGroupHeartbeatRequest as Request, StreamsGroupHeartbeatResponse,
 };
+use kafka_protocol::protocol::Encodable;
+use ottla_wire::base::Tick;
 
 use super::endpoints::Endpoints;
 use super::kind::{Streams, sorted};
 use super::layout::Condition;
-use super::records::{Details, detached};
+use super::records::{Details, recast, recast_all};
 use super::tasks::{self, Task};
 use super::topology;
-use crate::group::layouts::TOPOLOGY_KEY;
+use crate::group::coordinator::wire_string;
+use crate::group::layouts::{self, TOPOLOGY_KEY};
 use crate::group::modern::{
     Context, Entry, Group, Heartbeat, MAX_STRING_BYTES, Member, Outcome, Rejection,
+    STATIC_LEAVE_EPOCH,
 };
 use crate::group::{Caller, GroupCoordinator, Outputs, Response};
 use crate::runtime::Waiter;
 
 const MAX_REQUEST_BYTES: usize = 4 << 20;
+
+/// The first version whose clients know the status about missing tags.
+const KNOWS_MISSING_TAGS: i16 = 1;
 
 /// Kafka's heartbeat interval.
 const PATIENT_INTERVAL_MS: i64 = 5_000;
@@ -44,7 +49,7 @@ impl GroupCoordinator {
                 caller,
                 member_id: &request.member_id,
                 epoch: request.member_epoch,
-                instance_id: None,
+                instance_id: request.instance_id.as_deref(),
                 rack_id: request.rack_id.as_deref(),
                 rebalance_timeout_ms: request.rebalance_timeout_ms,
                 owned: owned.map(|(active, standby)| tasks::from_lists(active, standby).collect()),
@@ -70,28 +75,20 @@ fn invalid(message: impl Into<String>) -> Rejection {
 
 /// Makes the checks that need no group, and returns the request's size in bytes.
 fn check_request(request: &Request) -> Result<usize, Rejection> {
-    let (mut size, mut longest) = (0, 0);
-    request.write(
-        &mut |field| (size, longest) = (size + field.len(), field.len().max(longest)),
-        Version::flexible(0),
-    );
+    let size = request.compute_size(0).unwrap_or(usize::MAX);
     let joins = request.member_epoch == 0;
     let owned = [&request.active_tasks, &request.standby_tasks, &request.warmup_tasks]
         .map(|list| list.as_ref().map(Vec::len));
     let mut subtopologies = request.topology.iter().flat_map(|it| &it.subtopologies);
     let has_pattern = subtopologies.any(|sub| !sub.source_topic_regex.is_empty());
-    let has_offsets = request.task_offsets.is_some() || request.task_end_offsets.is_some();
+    let process_bytes = request.process_id.as_ref().map_or(0, |it| it.len());
     let faults = [
         (size > MAX_REQUEST_BYTES, "The heartbeat exceeds 4 MiB."),
-        (longest > MAX_STRING_BYTES, "A string in the heartbeat is too long."),
+        (process_bytes > MAX_STRING_BYTES, "The process id is too long."),
         (request.member_id.trim().is_empty(), "The member id is empty."),
-        (request.instance_id.is_some(), "Streams groups have no static members."),
         (has_pattern, "Streams groups cannot select source topics by pattern."),
-        (
-            has_offsets || owned[2] > Some(0),
-            "Streams groups have no task offsets or warm-up tasks.",
-        ),
-        (request.member_epoch < -1, "The member epoch is below -1."),
+        (owned[2] > Some(0), "Streams groups have no warm-up tasks."),
+        (request.member_epoch < STATIC_LEAVE_EPOCH, "The member epoch is below -2."),
         (joins && request.rebalance_timeout_ms < 0, "A joining member needs a rebalance timeout."),
         (joins && owned != [Some(0); 3], "A joining member must send empty task lists."),
         (owned.contains(&None) && owned != [None; 3], "The task lists must be sent together."),
@@ -126,7 +123,10 @@ fn step(
     } else {
         group.require_report(cx, beat)?;
         let outcome = group.settle(cx, beat);
-        (respond(group, cx, request, outcome), group.kind.layout.missing.clone())
+        (
+            respond(group, cx, request, beat.caller.version, outcome),
+            group.kind.layout.missing.clone(),
+        )
     };
     let response = response.with_member_id(request.member_id.clone());
     Ok(Response::StreamsHeartbeat(Box::new(response), missing))
@@ -145,10 +145,17 @@ fn admit(
         let message = "The topology exceeds the broker's memory limit for groups.";
         return Err(Rejection::new(ResponseError::GroupMaxSizeReached, message));
     }
+    let was_stopped = is_stopped(group);
+    if topology.is_some() {
+        // Static members must not come back to tasks of the old topology.
+        for id in group.members.keys().cloned().collect::<Vec<_>>() {
+            group.remove(cx, &id, "has an outdated topology");
+        }
+    }
     let was_empty = group.members.is_empty();
     group.admit(cx, beat, |details| update(details, request))?;
     if let Some(topology) = topology {
-        group.store(cx, TOPOLOGY_KEY, None, &topology);
+        group.store(cx, TOPOLOGY_KEY, None, &recast::<layouts::Topology>(&topology));
         group.kind.set_topology(Some(topology));
         group.invalidate();
     }
@@ -156,9 +163,23 @@ fn admit(
         let delay = cx.cluster.setting(&group.id, "streams.initial.rebalance.delay.ms");
         let delay = delay.unwrap_or(cx.settings.initial_rebalance_delay_ms.into());
         group.kind.delayed_until = cx.now.monotonic_ms.saturating_add_signed(delay);
+    }
+    if was_stopped {
         group.kind.shutdown_by = None;
     }
+    if beat.epoch == 0 || request.user_endpoint.is_some() {
+        // A static member may have replaced another, or have moved, without a rebalance.
+        group.invalidate();
+    }
+    if request.task_offsets.is_some() || request.task_end_offsets.is_some() {
+        group.kind.reports.entry(Arc::from(beat.member_id)).or_default().update(request, cx.memory);
+    }
     Ok(())
+}
+
+/// Whether no instance runs: the group is empty, or has only static members that have left.
+fn is_stopped(group: &Group<Streams>) -> bool {
+    group.members.values().all(|member| member.current.epoch == STATIC_LEAVE_EPOCH)
 }
 
 /// Rejects a task that does not exist, unless the member got it before the topics changed.
@@ -183,15 +204,15 @@ fn check_owned(group: &Group<Streams>, beat: &Heartbeat<'_, Task>) -> Result<(),
     }
 }
 
-/// The request's topology, if it replaces the group's. Kafka 4.3 never replaces one, so that a
+/// The request's topology, if it replaces the group's. Kafka 4.4 never replaces one, so that a
 /// changed application must give up its offsets. Here it only has to stop first.
 fn new_topology(group: &Group<Streams>, request: &Request) -> Result<Option<Topology>, Rejection> {
-    let Some(offered) = request.topology.as_ref().map(detached).map(sorted) else {
+    let Some(offered) = request.topology.as_ref().map(|it| sorted(&recast(it))) else {
         return Ok(None);
     };
     match &group.kind.topology {
         Some(known) if *known == offered || known.epoch > offered.epoch => Ok(None),
-        Some(_) if !group.members.is_empty() => Err(invalid(
+        Some(_) if !is_stopped(group) => Err(invalid(
             "The group runs another topology. Stop all instances before starting a changed one.",
         )),
         _ => Ok(Some(offered)),
@@ -203,13 +224,14 @@ fn update(details: &mut Arc<Details>, request: &Request) {
         Arc::make_mut(details).topology_epoch = topology.epoch;
     }
     if let Some(process) = &request.process_id {
-        Arc::make_mut(details).process_id = detached(process);
+        Arc::make_mut(details).process_id = wire_string(process);
     }
-    if let Some(endpoint) = &request.user_endpoint {
-        Arc::make_mut(details).user_endpoint = Some(detached(endpoint));
+    // A static member that joins without an endpoint does not inherit one.
+    if request.member_epoch == 0 || request.user_endpoint.is_some() {
+        Arc::make_mut(details).user_endpoint = request.user_endpoint.as_ref().map(recast);
     }
     if let Some(tags) = &request.client_tags {
-        Arc::make_mut(details).client_tags = detached(tags);
+        Arc::make_mut(details).client_tags = recast_all(tags);
     }
 }
 
@@ -217,18 +239,21 @@ fn respond(
     group: &mut Group<Streams>,
     cx: &Context<'_>,
     request: &Request,
+    version: i16,
     outcome: Outcome,
 ) -> StreamsGroupHeartbeatResponse {
     let member = &group.members[request.member_id.as_str()];
     let mut response = StreamsGroupHeartbeatResponse::default()
         .with_member_epoch(outcome.epoch)
         .with_heartbeat_interval_ms(outcome.interval_ms.max(least_interval_ms(group, cx)))
-        .with_status(Some(statuses(group, member)));
+        .with_task_offset_interval_ms(group.kind.settings.task_offset_interval_ms)
+        .with_acceptable_recovery_lag(group.kind.settings.acceptable_recovery_lag)
+        .with_status(Some(statuses(group, member, version)));
     if outcome.send_assignment {
         let lists = tasks::to_lists(member.current.assigned.keys());
-        response.active_tasks = Some(lists.active_tasks);
-        response.standby_tasks = Some(lists.standby_tasks);
-        response.warmup_tasks = Some(lists.warmup_tasks);
+        response.active_tasks = Some(recast_all(&lists.active_tasks));
+        response.standby_tasks = Some(recast_all(&lists.standby_tasks));
+        response.warmup_tasks = Some(Vec::new());
         group.kind.endpoints.take_if(|_| member.profile.details.user_endpoint.is_some());
     }
     let members = group.members.values().filter_map(|member| {
@@ -259,7 +284,7 @@ fn least_interval_ms(group: &Group<Streams>, cx: &Context<'_>) -> i32 {
     wait.min(safe).min(PATIENT_INTERVAL_MS) as i32
 }
 
-fn statuses(group: &Group<Streams>, member: &Member<Streams>) -> Vec<Status> {
+fn statuses(group: &Group<Streams>, member: &Member<Streams>, version: i16) -> Vec<Status> {
     let mut all = Vec::new();
     let own = member.profile.details.topology_epoch;
     if let Some(epoch) = group.kind.topology.as_ref().map(|it| it.epoch).filter(|it| *it > own) {
@@ -272,6 +297,13 @@ fn statuses(group: &Group<Streams>, member: &Member<Streams>) -> Vec<Status> {
     if let Some(member) = &group.kind.shutdown_by {
         let detail = format!("Member {member} has failed and asked all instances to stop.");
         all.push(Condition::ShutdownApplication.status(&detail));
+    }
+    let has = |key: &str| member.profile.details.client_tags.iter().any(|it| *it.key == *key);
+    let required = group.kind.settings.required_tags.iter().map(String::as_str);
+    let missing: Vec<_> = required.filter(|key| !has(key)).collect();
+    if version >= KNOWS_MISSING_TAGS && !missing.is_empty() {
+        let detail = format!("The group needs a client.tag.KEY for: {:.1000}", missing.join(", "));
+        all.push(Condition::MissingClientTags.status(&detail));
     }
     all.extend(group.kind.layout.obstacle.clone());
     all

@@ -3,19 +3,20 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use kafka_protocol::messages::streams_group_heartbeat_request::Topology;
 use ottla_wire::base::TopicName;
 use ottla_wire::messages::field::Field;
-use ottla_wire::messages::streams_group_describe_response::Assignment;
-use ottla_wire::messages::streams_group_heartbeat_request::{KeyValue, Topology};
 use ottla_wire::tasks::{Candidate, TaskGroup, TaskId, balance};
 
 use super::endpoints::Endpoints;
 use super::layout::Layout;
-use super::records::{self, Details};
+use super::records::{self, Details, recast, recast_all};
+use super::reports::Report;
+use super::settings::MemberSettings;
 use super::tasks::{self, Role, Task};
 use super::topology::{inputs, topics_of_topology};
 use crate::group::coordinator::wire_string;
-use crate::group::layouts::{STREAMS_KEYS, StreamsEpochValue};
+use crate::group::layouts::{self, Assignment, KeyValue, STREAMS_KEYS, StreamsEpochValue};
 use crate::group::modern::{
     Context, Current, Group, Keys, Kind, Member, Partition, Profile, Target, decode,
 };
@@ -42,6 +43,8 @@ pub(crate) struct Streams {
     pub(super) shutdown_by: Option<MemberId>,
     /// `None` if outdated.
     pub(super) endpoints: Option<Endpoints>,
+    pub(super) reports: BTreeMap<MemberId, Report>,
+    pub(super) settings: MemberSettings,
 }
 
 impl Streams {
@@ -56,7 +59,8 @@ impl Streams {
 }
 
 /// Makes topologies comparable, for which the order of subtopologies does not count.
-pub(super) fn sorted(mut topology: Topology) -> Topology {
+pub(super) fn sorted(stored: &layouts::Topology) -> Topology {
+    let mut topology: Topology = recast(stored);
     topology.subtopologies.sort_by(|a, b| a.subtopology_id.cmp(&b.subtopology_id));
     topology
 }
@@ -102,7 +106,8 @@ impl Kind for Streams {
 
     fn read_target(body: &[u8]) -> Result<BTreeSet<Task>, RecordError> {
         let lists: Assignment = decode(body)?;
-        Ok(tasks::from_lists(&lists.active_tasks, &lists.standby_tasks).collect())
+        let (active, standby) = (recast_all(&lists.active_tasks), recast_all(&lists.standby_tasks));
+        Ok(tasks::from_lists(&active, &standby).collect())
     }
 
     fn write_current(current: &Current<Task>) -> impl Field {
@@ -119,7 +124,7 @@ impl Kind for Streams {
         _: Option<&str>,
         value: Option<&[u8]>,
     ) -> Result<(), RecordError> {
-        self.set_topology(value.map(decode).transpose()?.map(sorted));
+        self.set_topology(value.map(decode).transpose()?.as_ref().map(sorted));
         Ok(())
     }
 
@@ -144,11 +149,21 @@ impl Kind for Streams {
         kind.standbys = standbys.and_then(|it| it.try_into().ok()).unwrap_or(0);
         kind.validated_epoch = kind.layout.obstacle.is_none().then_some(topology.epoch);
         kind.endpoints = None;
+        kind.reports.retain(|id, _| group.members.contains_key(id));
+        kind.settings = MemberSettings::read(cx.cluster, &group.id);
         if before.1 != kind.standbys {
             // The assignment interval batches the joins of members, not an operator's change.
             group.assigned_at = None;
         }
         before != (kind.validated_epoch, kind.standbys)
+    }
+
+    /// An instance may come back at another endpoint without a rebalance.
+    fn affects_assignment(old: &Profile<Arc<Details>>, new: &Profile<Arc<Details>>) -> bool {
+        let (old, new) = (&old.details, &new.details);
+        old.topology_epoch != new.topology_epoch
+            || old.process_id != new.process_id
+            || old.client_tags != new.client_tags
     }
 
     fn assign(group: &Group<Self>, cx: &Context<'_>) -> Option<Target<Task>> {
@@ -185,14 +200,20 @@ fn process(member: &Member<Streams>) -> &str {
 }
 
 fn target(group: &Group<Streams>) -> Target<Task> {
-    let Streams { layout, standbys, .. } = &group.kind;
+    let Streams { layout, standbys, reports, .. } = &group.kind;
     let ids: Vec<_> = layout.tasks.keys().collect();
     let groups = layout.tasks.values().map(|tasks| TaskGroup {
         partitions: tasks.count,
         standbys: if tasks.has_state { *standbys } else { 0 },
     });
-    let number = |task: &Task| {
-        Some(TaskId::new(ids.binary_search(&&task.subtopology).ok()?, task.partition))
+    let id_of = |subtopology: &str, partition: i32| {
+        let index = ids.binary_search_by(|id| str::cmp(id, subtopology)).ok()?;
+        Some(TaskId::new(index, partition))
+    };
+    let number = |task: &Task| id_of(&task.subtopology, task.partition);
+    let on_disk = |member: &Member<Streams>| {
+        let offsets = reports.get(&member.id).into_iter().flat_map(|it| &it.offsets);
+        offsets.filter_map(|it| id_of(&it.subtopology_id, it.partition)).collect::<Vec<_>>()
     };
     let members = by_preference(group);
     let candidates = members.iter().map(|member| Candidate {
@@ -203,6 +224,7 @@ fn target(group: &Group<Streams>) -> Target<Task> {
             .iter()
             .chain(member.current.assigned.keys())
             .filter_map(number)
+            .chain(on_disk(member))
             .collect(),
         ..Candidate::default()
     });

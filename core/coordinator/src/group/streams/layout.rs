@@ -6,9 +6,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use kafka_protocol::messages::streams_group_heartbeat_request::{TopicInfo, Topology};
+use kafka_protocol::messages::streams_group_heartbeat_response::Status;
 use ottla_wire::base::TopicName;
-use ottla_wire::messages::streams_group_heartbeat_request::{TopicInfo, Topology};
-use ottla_wire::messages::streams_group_heartbeat_response::Status;
 
 use super::topology::{self, Counts};
 use crate::group::Topic;
@@ -23,11 +23,12 @@ pub(super) enum Condition {
     MissingInternalTopics = 3,
     ShutdownApplication = 4,
     AssignmentDelayed = 5,
+    MissingClientTags = 6,
 }
 
 impl Condition {
     pub(super) fn status(self, detail: &str) -> Status {
-        Status { status_code: self as i8, status_detail: wire_string(detail) }
+        Status::default().with_status_code(self as i8).with_status_detail(wire_string(detail))
     }
 }
 

@@ -10,6 +10,8 @@ mod heartbeat;
 mod kind;
 mod layout;
 mod records;
+mod reports;
+mod settings;
 mod tasks;
 mod topology;
 

@@ -3,14 +3,15 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use kafka_protocol::protocol::StrBytes;
-use ottla_wire::messages::field::Field;
-use ottla_wire::messages::streams_group_heartbeat_request::{Endpoint, KeyValue, TaskIds};
+use bytes::Bytes;
+use kafka_protocol::protocol::{Decodable, Encodable, StrBytes};
 
 use super::tasks::{self, Role, Task};
 use crate::group::RecordError;
-use crate::group::layouts::{HeldTasks, StreamsCurrentValue, StreamsMemberValue};
-use crate::group::modern::{Current, MemberState, Profile, decode, encode};
+use crate::group::layouts::{
+    Endpoint, HeldTasks, KeyValue, StreamsCurrentValue, StreamsMemberValue, TaskIds,
+};
+use crate::group::modern::{Current, MemberState, Profile, decode};
 
 /// What only the members of streams groups have.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -22,10 +23,16 @@ pub(crate) struct Details {
     pub(super) client_tags: Vec<KeyValue>,
 }
 
-/// Copies a part of a request, whose strings would otherwise keep the connection's buffer alive.
-pub(super) fn detached<T: Field>(value: &T) -> T {
-    let body = encode(value).split_off(size_of::<i16>());
-    decode(&body).expect("the value was just encoded")
+/// Copies a struct into another type with the same fields: the records and each message have their
+/// own. The copy does not keep the connection's buffer alive.
+pub(super) fn recast<T: Decodable>(value: &impl Encodable) -> T {
+    let mut encoded = Vec::new();
+    value.encode(&mut encoded, 0).expect("version 0 has all the fields");
+    T::decode(&mut Bytes::from(encoded), 0).expect("the value was just encoded")
+}
+
+pub(super) fn recast_all<T: Decodable>(values: &[impl Encodable]) -> Vec<T> {
+    values.iter().map(recast).collect()
 }
 
 pub(super) fn write_member(profile: &Profile<Arc<Details>>) -> StreamsMemberValue {

@@ -2,11 +2,12 @@
 
 use std::sync::Arc;
 
-use ottla_wire::messages::streams_group_describe_response::{Assignment, TaskIds};
+use kafka_protocol::messages::streams_group_heartbeat_request as request;
 
 use crate::group::coordinator::wire_string;
+use crate::group::layouts::{Assignment, TaskIds};
 
-/// What a member does with a task. Kafka 4.3 never assigns the third role, warm-up.
+/// What a member does with a task. Kafka 4.4 never assigns the third role, warm-up.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Role {
     /// It processes the input.
@@ -36,8 +37,8 @@ impl Role {
 }
 
 pub(super) fn from_lists<'a>(
-    active: &'a [TaskIds],
-    standby: &'a [TaskIds],
+    active: &'a [request::TaskIds],
+    standby: &'a [request::TaskIds],
 ) -> impl Iterator<Item = Task> {
     [(Role::Active, active), (Role::Standby, standby)].into_iter().flat_map(|(role, list)| {
         list.iter().flat_map(move |ids| role.tasks(&ids.subtopology_id, &ids.partitions))

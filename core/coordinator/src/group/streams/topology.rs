@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use ottla_wire::messages::streams_group_heartbeat_request::{
+use kafka_protocol::messages::streams_group_heartbeat_request::{
     CopartitionGroup, Subtopology, TopicInfo, Topology,
 };
 

@@ -15,6 +15,7 @@ struct Metadata {
     version: u32,
     topics: BTreeMap<TopicName, Topic>,
     settings: BTreeMap<String, i64>,
+    lists: BTreeMap<String, Vec<String>>,
     log_starts: BTreeMap<String, i64>,
 }
 
@@ -43,6 +44,11 @@ impl FakeCluster {
         self.change().log_starts.insert(topic.to_owned(), offset);
     }
 
+    /// Like [`Self::set`], for a list.
+    pub(crate) fn set_list(&self, name: &str, items: &[&str]) {
+        self.change().lists.insert(name.to_owned(), items.iter().map(|&it| it.into()).collect());
+    }
+
     /// Changes a setting of all groups.
     pub(crate) fn set(&self, name: &str, value: i64) {
         self.change().settings.insert(name.to_owned(), value);
@@ -68,6 +74,10 @@ impl Cluster for FakeCluster {
 
     fn setting(&self, _: &str, name: &str) -> Option<i64> {
         self.0.lock().unwrap().settings.get(name).copied()
+    }
+
+    fn list_setting(&self, _: &str, name: &str) -> Vec<String> {
+        self.0.lock().unwrap().lists.get(name).cloned().unwrap_or_default()
     }
 
     fn is_within_log(&self, topic: &str, _: i32, offset: i64) -> bool {

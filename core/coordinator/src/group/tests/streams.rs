@@ -2,11 +2,13 @@
 
 use std::collections::BTreeSet;
 
-use ottla_wire::messages::streams_group_describe_response::DescribedGroup;
-use ottla_wire::messages::streams_group_heartbeat_request::{
-    CopartitionGroup, Endpoint, Subtopology, TaskIds, TopicInfo, Topology,
+use kafka_protocol::messages::streams_group_describe_response::DescribedGroup;
+use kafka_protocol::messages::streams_group_heartbeat_request::{
+    CopartitionGroup, Endpoint, KeyValue, Subtopology, TaskIds, TaskOffset, TopicInfo, Topology,
 };
-use ottla_wire::messages::{StreamsGroupHeartbeatRequest as Beat, StreamsGroupHeartbeatResponse};
+use kafka_protocol::messages::{
+    StreamsGroupHeartbeatRequest as Beat, StreamsGroupHeartbeatResponse,
+};
 use proptest::prelude::*;
 
 use super::*;
@@ -49,19 +51,24 @@ struct Thread {
 
 impl Thread {
     fn new(id: &str, process: &str) -> Self {
-        let next = Beat {
-            group_id: text(GROUP).into(),
-            member_id: text(id),
-            rebalance_timeout_ms: 60_000,
-            topology: Some(topology()),
-            active_tasks: Some(Vec::new()),
-            standby_tasks: Some(Vec::new()),
-            warmup_tasks: Some(Vec::new()),
-            process_id: Some(text(process)),
-            user_endpoint: Some(Endpoint { host: text(process), port: 80 }),
-            ..Beat::default()
-        };
+        let next = Beat::default()
+            .with_group_id(text(GROUP).into())
+            .with_member_id(text(id))
+            .with_rebalance_timeout_ms(60_000)
+            .with_topology(Some(topology()))
+            .with_active_tasks(Some(Vec::new()))
+            .with_standby_tasks(Some(Vec::new()))
+            .with_warmup_tasks(Some(Vec::new()))
+            .with_process_id(Some(text(process)))
+            .with_user_endpoint(Some(Endpoint::default().with_host(text(process)).with_port(80)));
         Self { next, last: Default::default(), missing: Vec::new() }
+    }
+
+    /// The only thread of an instance whose `group.instance.id` is its process id.
+    fn of_static(id: &str, process: &str) -> Self {
+        let mut thread = Self::new(id, process);
+        thread.next.instance_id = Some(text(process));
+        thread
     }
 
     /// Sends a heartbeat, and returns the codes of its statuses.
@@ -74,8 +81,14 @@ impl Thread {
         (self.next.member_epoch, self.next.topology) = (last.member_epoch, None);
         self.next.endpoint_information_epoch = last.endpoint_information_epoch;
         if last.active_tasks.is_some() {
-            self.next.active_tasks = last.active_tasks.clone();
-            self.next.standby_tasks = last.standby_tasks.clone();
+            [self.next.active_tasks, self.next.standby_tasks] =
+                [&last.active_tasks, &last.standby_tasks].map(|list| {
+                    let owned = list.iter().flatten().map(|it| {
+                        let ids = TaskIds::default().with_subtopology_id(it.subtopology_id.clone());
+                        ids.with_partitions(it.partitions.clone())
+                    });
+                    Some(owned.collect())
+                });
         }
         (self.last, self.missing) = (*last, missing);
         Ok(self.last.status.iter().flatten().map(|it| it.status_code).collect())
@@ -83,6 +96,12 @@ impl Thread {
 
     fn leave(mut self, h: &mut Harness) {
         self.next.member_epoch = -1;
+        self.beat(h).unwrap();
+    }
+
+    /// Leaves as a static member that will be back.
+    fn pause(&mut self, h: &mut Harness) {
+        self.next.member_epoch = -2;
         self.beat(h).unwrap();
     }
 
@@ -178,8 +197,8 @@ fn a_bad_join_changes_nothing() {
         |it| it.member_epoch = -2,
         |it| it.topology = None,
         |it| it.standby_tasks = None,
-        |it| it.instance_id = Some(text("static")),
-        |it| it.task_offsets = Some(Vec::new()),
+        |it| it.instance_id = Some(text("")),
+        |it| it.warmup_tasks = Some(vec![TaskIds::default()]),
         |it| it.process_id = Some(text(&"p".repeat(40_000))),
         |it| part(it, 0).source_topic_regex.push(text(".*")),
     ];
@@ -269,6 +288,91 @@ fn an_older_epoch_commits_only_for_a_task_held_since_then() {
     }
 }
 
+#[test]
+fn a_static_member_gets_its_tasks_back_without_a_rebalance() {
+    let (h, mut all) = (&mut ready_cluster(), [Thread::of_static("a", "p"), Thread::new("b", "q")]);
+    settle(h, &mut all);
+    let [mut old, mut other] = all;
+    let mut new = Thread::of_static("a2", "p");
+    assert_eq!(new.beat(h), Err(ResponseError::UnreleasedInstanceId));
+    let (tasks, epoch) = (old.active(), old.next.member_epoch);
+    old.pause(h);
+    h.reload();
+    let away = describe(h).members.remove(0);
+    assert_eq!((away.instance_id, away.member_epoch), (Some(text("p")), -2));
+    other.beat(h).unwrap();
+
+    new.next.user_endpoint.as_mut().unwrap().port = 81;
+    new.beat(h).unwrap();
+    assert_eq!((new.active(), new.next.member_epoch), (tasks, epoch));
+    other.beat(h).unwrap();
+    assert_eq!(other.last.partitions_by_user_endpoint.unwrap()[0].user_endpoint.port, 81);
+    h.reload();
+    old.next.member_epoch = epoch;
+    assert_eq!(old.beat(h), Err(ResponseError::FencedInstanceId));
+    assert_eq!((new.beat(h), describe(h).group_epoch), (Ok(vec![]), epoch));
+}
+
+#[test]
+fn the_tasks_of_a_static_member_move_when_its_session_expires() {
+    let (h, mut all) = (&mut ready_cluster(), [Thread::of_static("a", "p"), Thread::new("b", "q")]);
+    settle(h, &mut all);
+    all[0].pause(h);
+    for tasks in [3, 6] {
+        h.advance(30_000);
+        all[1].beat(h).unwrap();
+        assert_eq!(all[1].active().len(), tasks);
+    }
+}
+
+#[test]
+fn an_application_has_stopped_once_its_static_members_have_left() {
+    let (h, mut a) = (&mut ready_cluster(), Thread::of_static("a", "p"));
+    a.beat(h).unwrap();
+    a.next.shutdown_application = true;
+    a.pause(h);
+    let mut restarted = Thread::of_static("b", "p");
+    assert_eq!(restarted.beat(h), Ok(vec![]));
+    restarted.pause(h);
+    let mut changed = Thread::of_static("c", "p");
+    changed.next.topology.as_mut().unwrap().subtopologies.pop();
+    changed.beat(h).unwrap();
+    assert_eq!(changed.active(), ["0_0", "0_1"]);
+}
+
+#[test]
+fn a_task_goes_to_the_member_that_reports_its_state() {
+    for partition in 0..4 {
+        let h = &mut ready_cluster();
+        h.cluster.set("streams.initial.rebalance.delay.ms", 1_000);
+        let mut all = [Thread::new("a", "p"), Thread::new("b", "q")];
+        let offset = TaskOffset::default().with_subtopology_id(text("1")).with_partition(partition);
+        all[1].next.task_offsets = Some(vec![offset.with_offset(7)]);
+        all.iter_mut().for_each(|it| _ = it.beat(h).unwrap());
+        all[1].next.task_offsets = None;
+        h.advance(1_000);
+        settle(h, &mut all);
+        assert!(all[1].active().contains(&format!("1_{partition}")));
+        assert_eq!(describe(h).members[1].task_offsets[0].offset, 7);
+    }
+}
+
+#[test]
+fn members_learn_the_settings_and_the_tags_that_they_lack() {
+    let (h, mut a) = (&mut ready_cluster(), Thread::new("a", "p"));
+    let told = |it: &Thread| (it.last.task_offset_interval_ms, it.last.acceptable_recovery_lag);
+    assert_eq!((a.beat(h), told(&a)), (Ok(vec![]), (60_000, 10_000)));
+    h.cluster.set("streams.task.offset.interval.ms", 20_000);
+    h.cluster.set("streams.acceptable.recovery.lag", 5);
+    h.cluster.set_list("streams.rack.aware.assignment.tags", &["zone"]);
+    assert_eq!((a.beat(h), told(&a)), (Ok(vec![6]), (20_000, 5)));
+    h.version = 0;
+    assert_eq!(a.beat(h), Ok(vec![]));
+    h.version = 1;
+    a.next.client_tags = Some(vec![KeyValue::default().with_key(text("zone"))]);
+    assert_eq!(a.beat(h), Ok(vec![]));
+}
+
 proptest! {
     #![proptest_config(ProptestConfig {
         cases: 24,
@@ -293,8 +397,17 @@ fn churn(steps: &[(u8, usize)]) {
         let at = choice % all.len();
         match action {
             0 | 1 => {
-                all.push(Thread::new(&number.to_string(), &(choice % 3).to_string()));
-                all.last_mut().unwrap().beat(h).unwrap();
+                let mut thread = Thread::new(&number.to_string(), &(choice % 3).to_string());
+                thread.next.instance_id = (*action == 1).then(|| thread.next.member_id.clone());
+                thread.beat(h).unwrap();
+                all.push(thread);
+            }
+            4 if all[at].next.instance_id.is_some() => {
+                all[at].pause(h);
+                let Beat { instance_id, process_id, .. } = all[at].next.clone();
+                all[at] = Thread::new(&number.to_string(), &process_id.unwrap());
+                all[at].next.instance_id = instance_id;
+                all[at].beat(h).unwrap();
             }
             2 if all.len() > 1 => all.remove(at).leave(h),
             3 => {

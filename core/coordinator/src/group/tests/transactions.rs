@@ -187,7 +187,10 @@ fn members_are_checked_if_the_producer_names_them() {
         harness.commit_code(waiter).unwrap()
     };
     let mut harness = Harness::new();
-    assert_eq!(code(&mut harness, GROUP, "m", 1), E::IllegalGeneration.code());
+    for (version, error) in [(5, E::IllegalGeneration), (6, E::GroupIdNotFound)] {
+        harness.version = version;
+        assert_eq!(code(&mut harness, GROUP, "m", 1), error.code());
+    }
     assert_eq!(code(&mut harness, "", "", -1), E::InvalidGroupId.code());
     let member = harness.stable_one();
     assert_eq!(code(&mut harness, GROUP, "other", 1), E::UnknownMemberId.code());

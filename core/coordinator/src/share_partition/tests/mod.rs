@@ -9,8 +9,8 @@ use std::num::NonZeroU32;
 use std::sync::Arc;
 
 use kafka_protocol::error::ResponseError::{self, InvalidRecordState, InvalidRequest};
+use kafka_protocol::messages::share_fetch_request::AcknowledgementBatch;
 use ottla_wire::base::{Offset, Tick, TopicId};
-use ottla_wire::messages::share_fetch_request::AcknowledgementBatch;
 
 use super::*;
 
@@ -55,7 +55,10 @@ struct Queue {
 }
 
 fn batch(first_offset: i64, last_offset: i64, types: &[i8]) -> AcknowledgementBatch {
-    AcknowledgementBatch { first_offset, last_offset, acknowledge_types: types.to_vec() }
+    AcknowledgementBatch::default()
+        .with_first_offset(first_offset)
+        .with_last_offset(last_offset)
+        .with_acknowledge_types(types.to_vec())
 }
 
 impl Queue {

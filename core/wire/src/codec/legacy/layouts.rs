@@ -1,17 +1,17 @@
 //! The fields of each API in the versions that `kafka-protocol` lacks.
 
 use super::rewrite::Field::{
-    self, ConfigSource, Fixed, Only, Records, Since, Structs, TaggedBefore, Text, TopicId, Values,
+    self, ConfigSource, Fixed, Only, Records, Since, Structs, Text, Values,
 };
 use crate::codec::ApiKey;
 
 #[derive(Debug)]
 pub(super) struct Layout {
-    /// The nearest version that `kafka-protocol` has.
+    /// The oldest version that `kafka-protocol` has.
     pub(super) base: i16,
     pub(super) is_base_flexible: bool,
     pub(super) request: &'static [Field],
-    /// `None` if the handler encodes the response itself, or the library has its version.
+    /// `None` if the handler encodes the response itself.
     pub(super) response: Option<&'static [Field]>,
 }
 
@@ -37,12 +37,6 @@ pub(super) fn of(key: ApiKey, version: i16) -> Option<&'static Layout> {
             &ALTER_REPLICA_LOG_DIRS
         }
         ApiKey::DescribeLogDirs if version < DESCRIBE_LOG_DIRS.base => &DESCRIBE_LOG_DIRS,
-        ApiKey::ListOffsets if version == 11 => &LIST_OFFSETS_11,
-        ApiKey::OffsetCommit if version == 10 => &OFFSET_COMMIT_10,
-        ApiKey::OffsetFetch if version == 10 => &OFFSET_FETCH_10,
-        ApiKey::WriteTxnMarkers if version == 2 => &WRITE_TXN_MARKERS,
-        ApiKey::DescribeLogDirs if version == 5 => &DESCRIBE_LOG_DIRS_5,
-        ApiKey::AddRaftVoter if version == 1 => &ADD_RAFT_VOTER_1,
         _ => return None,
     })
 }
@@ -149,11 +143,11 @@ static OFFSET_FOR_LEADER_EPOCH: Layout = Layout {
     ]),
 };
 
-/// Version 2 added the transaction version.
+/// Version 1 is flexible.
 static WRITE_TXN_MARKERS: Layout = Layout {
     base: 1,
     is_base_flexible: true,
-    request: &[Structs(&[INT64, INT16, INT8, PARTITIONS, INT32, TaggedBefore(2)])],
+    request: &[Structs(&[INT64, INT16, INT8, PARTITIONS, INT32])],
     response: Some(&[Structs(&[INT64, PARTITION_ERRORS])]),
 };
 
@@ -216,53 +210,4 @@ static DESCRIBE_LOG_DIRS: Layout = Layout {
         INT32,
         Structs(&[INT16, Text, Structs(&[Text, Structs(&[INT32, INT64, INT64, INT8])])]),
     ]),
-};
-
-/// Version 11 added a special timestamp, and no field.
-static LIST_OFFSETS_11: Layout = Layout {
-    base: 10,
-    is_base_flexible: true,
-    request: &[INT32, INT8, Structs(&[Text, Structs(&[INT32, INT32, INT64])]), INT32],
-    response: Some(&[INT32, Structs(&[Text, Structs(&[INT32, INT16, INT64, INT64, INT32])])]),
-};
-
-static OFFSET_COMMIT_10: Layout = Layout {
-    base: 9,
-    is_base_flexible: true,
-    request: &[Text, INT32, Text, Text, Structs(&[TopicId, Structs(&[INT32, INT64, INT32, Text])])],
-    response: None,
-};
-
-static OFFSET_FETCH_10: Layout = Layout {
-    base: 9,
-    is_base_flexible: true,
-    request: &[Structs(&[Text, Text, INT32, Structs(&[TopicId, Values(&INT32)])]), INT8],
-    response: None,
-};
-
-/// Version 5 tells whether a directory is cordoned.
-static DESCRIBE_LOG_DIRS_5: Layout = Layout {
-    base: 4,
-    is_base_flexible: true,
-    request: &[PARTITIONS],
-    response: Some(&[
-        INT32,
-        INT16,
-        Structs(&[
-            INT16,
-            Text,
-            Structs(&[Text, Structs(&[INT32, INT64, INT64, INT8])]),
-            INT64,
-            INT64,
-            TaggedBefore(5),
-        ]),
-    ]),
-};
-
-/// Version 1 allows a response before the change is committed. Ottla always waits.
-static ADD_RAFT_VOTER_1: Layout = Layout {
-    base: 0,
-    is_base_flexible: true,
-    request: &[Text, INT32, INT32, Fixed(16), Structs(&[Text, Text, INT16]), Since(1, &INT8, &[])],
-    response: Some(&[INT32, INT16, Text]),
 };

@@ -1,7 +1,6 @@
-//! The request versions that `kafka-protocol` lacks: those that Kafka 4.0 removed (KIP-896), and
-//! six that are newer than the library.
+//! The request versions that `kafka-protocol` lacks: those that Kafka 4.0 removed (KIP-896).
 //!
-//! They differ from the nearest version of the library by a few fields. So a request is rewritten
+//! They differ from the oldest version of the library by a few fields. So a request is rewritten
 //! in that version before it is decoded, and its response is encoded in that version and then
 //! rewritten. Handlers see the client's version in the header, for what differs in meaning.
 
@@ -11,7 +10,6 @@ mod rewrite;
 
 use bytes::{BufMut, Bytes, BytesMut};
 pub use list_offsets::{OffsetList, encode_offset_lists, max_offset_counts};
-pub use rewrite::ADDED_FIELD_TAG;
 use rewrite::{Encoding, Rewriter};
 
 use super::guard::MAX_FIELDS;
@@ -39,12 +37,6 @@ impl Conversion {
         self.layout.base
     }
 
-    /// Whether the version is above the base version. All such versions are flexible.
-    #[must_use]
-    pub fn is_newer(self) -> bool {
-        self.version > self.layout.base
-    }
-
     /// Rewrites a request body in the base version.
     pub fn to_base(self, body: &[u8]) -> Result<Bytes, WireError> {
         let mut out = Vec::with_capacity(body.len() + 16);
@@ -62,16 +54,10 @@ impl Conversion {
         body: &dyn AnyMessage,
     ) -> Result<Bytes, WireError> {
         let failed = WireError::Response { version: self.version };
-        let Some(fields) = self.layout.response else {
-            return super::encode_response(1, correlation_id, body, self.version).map(Bytes::from);
-        };
+        let Some(fields) = self.layout.response else { return Err(failed) };
         let mut base = BytesMut::new();
         body.encode_to(&mut base, self.base()).map_err(|_| failed)?;
         let mut out = start_frame(correlation_id, base.len());
-        if self.is_newer() {
-            // The header's tagged fields.
-            out.put_u8(0);
-        }
         let rewriter =
             Rewriter::new(&base, self.base_encoding(), self.client_encoding(), usize::MAX);
         rewriter.run(fields, &mut out).map_err(|_| failed)?;
@@ -79,7 +65,7 @@ impl Conversion {
     }
 
     fn client_encoding(self) -> Encoding {
-        Encoding { version: self.version, is_flexible: self.is_newer() }
+        Encoding { version: self.version, is_flexible: false }
     }
 
     fn base_encoding(self) -> Encoding {

@@ -23,15 +23,7 @@ pub(super) enum Field {
     Only(i16, usize),
     /// The source of a setting, which version 0 of DescribeConfigs reduces to "is the default".
     ConfigSource,
-    /// A topic id, which takes the place of the base version's topic name as hexadecimal text.
-    TopicId,
-    /// A last field of one byte that this version added. The base version has it under
-    /// [`ADDED_FIELD_TAG`].
-    TaggedBefore(i16),
 }
-
-/// The tagged field in which a handler finds, or puts, a byte that the library's version lacks.
-pub const ADDED_FIELD_TAG: i32 = 1_000;
 
 /// The source of a setting that has its default value.
 const DEFAULT_CONFIG: i8 = 5;
@@ -63,33 +55,10 @@ impl<'a> Rewriter<'a> {
 
     fn structure(&mut self, fields: &[Field], out: &mut Vec<u8>) -> Result<(), FieldError> {
         fields.iter().try_for_each(|field| self.field(field, out))?;
-        match fields.last() {
-            Some(Field::TaggedBefore(version)) if self.from.version >= *version => {
-                out.put_u8(1);
-                put_varint(out, ADDED_FIELD_TAG.cast_unsigned());
-                out.put_u8(1);
-                out.put_i8(self.input.i8()?);
-            }
-            Some(Field::TaggedBefore(version)) if self.to.version >= *version => {
-                return self.untag(out);
-            }
-            _ if self.to.is_flexible => out.put_u8(0),
-            _ => {}
+        if self.to.is_flexible {
+            out.put_u8(0);
         }
         self.input.no_tagged()
-    }
-
-    /// Ends a structure with the byte under [`ADDED_FIELD_TAG`], or 0, and no tagged fields.
-    fn untag(&mut self, out: &mut Vec<u8>) -> Result<(), FieldError> {
-        let mut added = 0;
-        self.input.tagged(|tag, value| {
-            if tag.cast_signed() == ADDED_FIELD_TAG {
-                added = value.i8()?;
-            }
-            Ok(())
-        })?;
-        out.put_slice(&[added.cast_unsigned(), 0]);
-        Ok(())
     }
 
     fn field(&mut self, field: &Field, out: &mut Vec<u8>) -> Result<(), FieldError> {
@@ -119,13 +88,7 @@ impl<'a> Rewriter<'a> {
             Field::Only(version, size) if self.from.version == version => {
                 self.input.take(size)?;
             }
-            Field::Only(..) | Field::TaggedBefore(_) => {}
-            Field::TopicId => {
-                let mut text = [0; uuid::fmt::Simple::LENGTH];
-                self.input.uuid()?.simple().encode_lower(&mut text);
-                put_varint(out, text.len() as u32 + 1);
-                out.put_slice(&text);
-            }
+            Field::Only(..) => {}
             Field::ConfigSource => out.put_u8(u8::from(self.input.i8()? == DEFAULT_CONFIG)),
         }
         Ok(())

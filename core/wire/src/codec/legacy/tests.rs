@@ -1,9 +1,6 @@
 //! Tests of rewriting old versions. The integration tests send every one of them to a broker.
 
-use kafka_protocol::messages::describe_log_dirs_response::DescribeLogDirsResult;
-use kafka_protocol::messages::{
-    DescribeLogDirsResponse, OffsetCommitRequest, WriteTxnMarkersRequest,
-};
+use kafka_protocol::messages::{OffsetCommitRequest, WriteTxnMarkersRequest};
 use proptest::prelude::*;
 
 use super::*;
@@ -42,28 +39,6 @@ fn a_classic_request_is_rewritten_in_a_flexible_version() {
     let request: WriteTxnMarkersRequest = decode(&mut body, 1).unwrap();
     let marker = request.markers.first().unwrap();
     assert_eq!((marker.producer_id.0, marker.coordinator_epoch, body.len()), (5, 3, 0));
-}
-
-#[test]
-fn a_topic_id_takes_the_place_of_the_name() {
-    let body = [b"\x02g\0\0\0\x01\x01\0\x02".as_slice(), &[0xab; 16], b"\x01\0\0"].concat();
-    let mut body = Conversion::of(ApiKey::OffsetCommit, 10).unwrap().to_base(&body).unwrap();
-    let request: OffsetCommitRequest = decode(&mut body, 9).unwrap();
-    assert_eq!(request.topics.first().unwrap().name.as_str(), "ab".repeat(16));
-}
-
-#[test]
-fn a_field_that_the_library_lacks_is_a_tagged_field_to_the_handler() {
-    let body = b"\x02\0\0\0\0\0\0\0\x05\0\x02\x01\x01\0\0\0\x03\x02\0\0";
-    let mut body = Conversion::of(ApiKey::WriteTxnMarkers, 2).unwrap().to_base(body).unwrap();
-    let request: WriteTxnMarkersRequest = decode(&mut body, 1).unwrap();
-    let tags = request.markers.first().unwrap().unknown_tagged_fields.clone();
-    assert_eq!(tags, [(ADDED_FIELD_TAG, Bytes::from_static(&[2]))].into());
-
-    let dir = DescribeLogDirsResult::default().with_unknown_tagged_fields(tags);
-    let response = DescribeLogDirsResponse::default().with_results(vec![dir]);
-    let conversion = Conversion::of(ApiKey::DescribeLogDirs, 5).unwrap();
-    assert!(conversion.encode_response(7, &response).unwrap().ends_with(b"\xff\x02\0\0"));
 }
 
 proptest! {

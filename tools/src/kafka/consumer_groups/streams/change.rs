@@ -4,9 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use kafka_protocol::error::ResponseError;
 use ottla_client::Admin;
+use ottla_client::messages::streams_group_describe_response::{DescribedGroup, Subtopology};
 use ottla_inspect::groups::{GroupType, describe_streams};
 use ottla_wire::base::TopicPartition;
-use ottla_wire::messages::streams_group_describe_response::{DescribedGroup, Subtopology};
 
 use super::super::options::Numbers;
 use super::super::reset::{GroupReset, carry_out, read_plan};

@@ -2,8 +2,10 @@
 
 use ottla_client::Admin;
 use ottla_client::admin::{GroupDescription, OffsetSpec};
+use ottla_client::messages::streams_group_describe_response::{
+    Assignment, DescribedGroup, TaskIds,
+};
 use ottla_inspect::groups::{GroupType, describe_as, describe_streams};
-use ottla_wire::messages::streams_group_describe_response::{Assignment, DescribedGroup, TaskIds};
 use serde_json::{Value, json};
 
 use super::super::ActionError;

@@ -3,10 +3,12 @@
 use kafka_protocol::messages::OffsetDeleteRequest;
 use kafka_protocol::messages::offset_delete_request::OffsetDeleteRequestTopic;
 use kafka_protocol::messages::offset_fetch_request::OffsetFetchRequestTopics;
+use ottla_wire::messages::field::Version;
+use ottla_wire::messages::prefixed::encode_value;
 
 use super::*;
 use crate::group::consumer::Consumer;
-use crate::group::modern::{Kind, encode};
+use crate::group::modern::Kind;
 
 /// The keys and values that Kafka 4.3 wrote for group `gk`: a classic member, and a static member
 /// with a pattern.
@@ -31,12 +33,13 @@ fn kafkas_records_load_in_any_order_and_are_written_back_unchanged() {
         let group = coordinator.find::<Consumer>("gk").unwrap();
         assert_eq!((group.state(), group.epoch, group.members.len()), (GroupState::Stable, 2, 2));
         assert!(!group.static_member("i").unwrap().is_classic());
+        let version = Version::flexible(0);
         let is_stored = |value: Bytes| records.iter().any(|it| it.value.as_ref() == Some(&value));
-        assert!(is_stored(encode(&Consumer::write_epoch(group))));
+        assert!(is_stored(encode_value(version, &Consumer::write_epoch(group))));
         for member in group.members.values() {
-            assert!(is_stored(encode(&Consumer::write_member(&member.profile))));
-            assert!(is_stored(encode(&Consumer::write_target(&member.target))));
-            assert!(is_stored(encode(&Consumer::write_current(&member.current))));
+            assert!(is_stored(encode_value(version, &Consumer::write_member(&member.profile))));
+            assert!(is_stored(encode_value(version, &Consumer::write_target(&member.target))));
+            assert!(is_stored(encode_value(version, &Consumer::write_current(&member.current))));
         }
     }
 }
@@ -118,7 +121,8 @@ fn an_older_epoch_is_valid_only_for_partitions_held_since() {
     };
     assert_eq!(check("", -1, 9, false), Err(E::UnknownMemberId));
     assert_eq!(check("a", 3, 8, false), Err(E::UnsupportedVersion));
-    assert_eq!(check("b", 2, 3, true), Err(E::IllegalGeneration));
+    assert_eq!(check("b", 2, 5, true), Err(E::IllegalGeneration));
+    assert_eq!(check("b", 2, 6, true), Err(E::StaleMemberEpoch));
     assert_eq!([check("", -1, 3, true), check("a", 2, 3, true)], [Ok(()); 2]);
 }
 
