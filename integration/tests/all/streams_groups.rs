@@ -1,18 +1,26 @@
 //! Two instances of Kafka Streams' `WordCountDemo` in a streams group (KIP-1071), and the command
 //! that manages the group. The demo repartitions its input and keeps its counts in a store.
+//! One instance is a static member.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::io::Write;
 use std::ops::Range;
 use std::process::Stdio;
 
+use kafka_protocol::messages::streams_group_describe_response::DescribedGroup;
+use kafka_protocol::messages::{
+    ApiVersionsRequest, StreamsGroupDescribeRequest, StreamsGroupHeartbeatRequest,
+};
+use ottla_integration::raw::RawClient;
 use ottla_integration::tools::{self, Java};
 use ottla_integration::{OttlaCluster, OttlaOptions};
+use ottla_wire::codec::text;
 use serde_json::Value;
 
 use crate::cluster_faults::command_output;
 use crate::transactions_exactly_once::{
-    INPUT, OUTPUT, PROGRESS_TIMEOUT, assert_exact, line, start_streams, wait_slowly,
-    wait_until_counted,
+    INPUT, OUTPUT, PROGRESS_TIMEOUT, assert_exact, line, start_static_streams, start_streams,
+    wait_slowly, wait_until_counted,
 };
 
 const GROUP: &str = "streams-wordcount";
@@ -34,8 +42,8 @@ fn kafka_streams_counts_exactly_through_a_handover_and_a_broker_crash() {
     let standby = "--add-config streams.num.standby.replicas=1";
     command_output(&format!("configs --alter --group {GROUP} {standby}"), bootstrap);
     let dirs = [(); 2].map(|()| tempfile::tempdir().expect("a temporary directory"));
-    let [mut first, mut second] =
-        dirs.each_ref().map(|dir| start_streams(java, &cluster.bootstrap(), "streams", dir.path()));
+    let mut first = start_static_streams(java, bootstrap, dirs[0].path());
+    let mut second = start_streams(java, bootstrap, "streams", dirs[1].path());
     wait_for_tasks(bootstrap, &[[2, 1], [2, 1]]);
     count(&cluster, 0..100);
     compare_with_kafkas_tool(java, bootstrap);
@@ -49,6 +57,9 @@ fn kafka_streams_counts_exactly_through_a_handover_and_a_broker_crash() {
     cluster.start_again(&[1]);
     count(&cluster, 100..200);
     first.stop(PROGRESS_TIMEOUT);
+    let client = &mut RawClient::connect(cluster.node(1).port()).unwrap();
+    remove_static_member(client);
+    assert_newest_versions(java, client, &first.output());
     wait_for_tasks(bootstrap, &[[4, 0]]);
     count(&cluster, 200..300);
     assert_exact(&cluster.bootstrap(), 300);
@@ -56,6 +67,52 @@ fn kafka_streams_counts_exactly_through_a_handover_and_a_broker_crash() {
     second.stop(PROGRESS_TIMEOUT);
     wait_for_tasks(bootstrap, &[]);
     reset_and_delete(bootstrap);
+}
+
+/// Checks that the stopped member has kept its tasks, and then removes it for good.
+fn remove_static_member(client: &mut RawClient) {
+    let request = StreamsGroupDescribeRequest::default()
+        .with_group_ids(vec![text(GROUP).into()])
+        .with_include_topology_description(true);
+    let DescribedGroup { members, assignor_name, topology_description_status: status, .. } =
+        client.call(1, &request).unwrap().groups.remove(0);
+    assert_eq!((assignor_name.as_deref(), status), (Some("sticky"), 1));
+    let member = members.iter().find(|it| it.instance_id.as_deref() == Some("static-1")).unwrap();
+    assert!(member.member_epoch == -2 && !member.assignment.active_tasks.is_empty(), "{member:?}");
+    let leave = StreamsGroupHeartbeatRequest::default()
+        .with_group_id(text(GROUP).into())
+        .with_member_id(member.member_id.clone())
+        .with_instance_id(member.instance_id.clone())
+        .with_member_epoch(-1);
+    assert_eq!(client.call(1, &leave).unwrap().error_code, 0);
+}
+
+/// Checks that the broker offers the newest version of each API that Java knows, and that the
+/// clients inside Kafka Streams, whose `log` this is, have sent no other.
+fn assert_newest_versions(java: &Java, client: &mut RawClient, log: &str) {
+    let mut program = java.program("Client");
+    program.arg("unused:1").stdin(Stdio::piped()).stdout(Stdio::piped());
+    let mut program = program.spawn().expect("java runs");
+    program.stdin.take().unwrap().write_all(br#"{"do": "versions"}"#).unwrap();
+    let mut event: Value =
+        serde_json::from_slice(&program.wait_with_output().unwrap().stdout).unwrap();
+    let newest: BTreeMap<String, (i16, i16)> =
+        serde_json::from_value(event["apis"].take()).unwrap();
+    let offered = client.call(0, &ApiVersionsRequest::default()).unwrap().api_keys;
+    for (name, &(key, version)) in &newest {
+        let is_lacking = name.contains("DELEGATION_TOKEN") || name.contains("TELEMETRY");
+        let found = offered.iter().find(|it| it.api_key == key).map(|it| it.max_version);
+        assert_eq!(found, (!is_lacking).then_some(version), "{name}");
+    }
+    let mut sent = BTreeSet::new();
+    for header in log.split("RequestHeader(apiKey=").skip(1) {
+        let (name, rest) = header.split_once(", apiVersion=").unwrap();
+        assert!(rest.starts_with(&format!("{},", newest[name].1)), "{name} {rest:.2}");
+        sent.insert(name);
+    }
+    let expected =
+        ["API_VERSIONS", "FETCH", "PRODUCE", "STREAMS_GROUP_HEARTBEAT", "TXN_OFFSET_COMMIT"];
+    assert!(expected.iter().all(|name| sent.contains(name)), "{sent:?}");
 }
 
 fn command(words: &str, bootstrap: &str) -> String {

@@ -26,6 +26,7 @@ use crate::cluster::replicated;
 /// The topics that the demo reads and writes.
 pub(crate) const INPUT: &str = "streams-plaintext-input";
 pub(crate) const OUTPUT: &str = "streams-wordcount-output";
+const WORD_COUNT: &str = "org.apache.kafka.streams.examples.wordcount.WordCountDemo";
 const WORDS_PER_LINE: usize = 3;
 /// The interval at which the file grows by a line.
 const PACE: Duration = Duration::from_millis(20);
@@ -109,10 +110,17 @@ pub(crate) fn line(number: usize) -> String {
 }
 
 /// Starts one of Kafka's programs with a properties file.
-fn start(java: &Java, class: &str, properties: &str, dir: &Path) -> ChildProcess {
+fn start(
+    java: &Java,
+    class: &str,
+    properties: &str,
+    env: &[(&str, &str)],
+    dir: &Path,
+) -> ChildProcess {
     let file = dir.join(format!("{class}.properties"));
     fs::write(&file, properties).expect("a file");
     let mut command = java.program(class);
+    command.envs(env.iter().copied());
     // RocksDB unpacks its library, and a killed JVM does not remove it.
     command.arg(file).env("ROCKSDB_SHAREDLIB_DIR", dir).current_dir(dir);
     ChildProcess::start(class, &mut command, &dir.join(format!("{class}.log"))).expect("java runs")
@@ -124,13 +132,22 @@ pub(crate) fn start_streams(
     protocol: &str,
     dir: &Path,
 ) -> ChildProcess {
-    let properties = format!(
+    start(java, WORD_COUNT, &streams_properties(bootstrap, protocol), &[], dir)
+}
+
+/// Starts a static member of a streams group, which logs the header of each of its requests.
+pub(crate) fn start_static_streams(java: &Java, bootstrap: &str, dir: &Path) -> ChildProcess {
+    let properties = streams_properties(bootstrap, "streams") + "group.instance.id=static\n";
+    start(java, WORD_COUNT, &properties, &[("NETWORK_LOG_LEVEL", "debug")], dir)
+}
+
+fn streams_properties(bootstrap: &str, protocol: &str) -> String {
+    format!(
         "bootstrap.servers={bootstrap}\n\
          group.protocol={protocol}\n\
          processing.guarantee=exactly_once_v2\n\
          state.dir=state\n"
-    );
-    start(java, "org.apache.kafka.streams.examples.wordcount.WordCountDemo", &properties, dir)
+    )
 }
 
 fn start_connect(java: &Java, cluster: &OttlaCluster, dir: &Path) -> ChildProcess {
@@ -150,7 +167,8 @@ fn start_connect(java: &Java, cluster: &OttlaCluster, dir: &Path) -> ChildProces
          plugin.discovery=service_load\n",
         cluster.bootstrap()
     );
-    let worker = start(java, "org.apache.kafka.connect.cli.ConnectDistributed", &properties, dir);
+    let worker =
+        start(java, "org.apache.kafka.connect.cli.ConnectDistributed", &properties, &[], dir);
     let config = json!({
         "connector.class": "FileStreamSource",
         "file": dir.join("lines"),

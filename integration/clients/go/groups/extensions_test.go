@@ -1,6 +1,6 @@
 package groups
 
-// The scenarios named TestOttla… need features that Kafka 4.3 lacks.
+// The scenarios named TestOttla… need features that Kafka 4.4 lacks.
 
 import (
 	"errors"

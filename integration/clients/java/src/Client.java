@@ -29,6 +29,7 @@ import org.apache.kafka.clients.consumer.OffsetAndTimestamp;
 import org.apache.kafka.clients.producer.KafkaProducer;
 import org.apache.kafka.clients.producer.ProducerRecord;
 import org.apache.kafka.common.TopicPartition;
+import org.apache.kafka.common.protocol.ApiKeys;
 import org.apache.kafka.common.serialization.ByteArrayDeserializer;
 import org.apache.kafka.common.serialization.ByteArraySerializer;
 
@@ -50,6 +51,7 @@ public final class Client {
                     case "member" -> member(command, in);
                     case "transaction" -> emit(Transactions.step(command));
                     case "values" -> emit(Transactions.values(command));
+                    case "versions" -> versions();
                     default -> throw new IllegalArgumentException(line);
                 }
             } catch (Exception error) {
@@ -77,6 +79,14 @@ public final class Client {
         }
         properties.put("bootstrap.servers", bootstrap);
         return properties;
+    }
+
+    /** The key and the newest stable version of each API that clients send to brokers. */
+    static void versions() {
+        ObjectNode event = JSON.createObjectNode().put("event", "done");
+        ObjectNode apis = event.putObject("apis");
+        ApiKeys.brokerApis().forEach(api -> apis.putArray(api.name()).add(api.id).add(api.latestVersion(false)));
+        emit(event);
     }
 
     static void create(JsonNode command) throws Exception {
