@@ -63,7 +63,7 @@ pub const LOGIN_TAG: i32 = 1_003;
 /// transaction is in doubt.
 pub const IN_DOUBT_TAG: i32 = 1_004;
 /// The tagged field of a partition in a Produce response that has the log end offset at which a
-/// conditional append was rejected, as an INT64.
+/// conditional append was rejected, and then the expected one, each as an INT64.
 pub const LOG_END_TAG: i32 = 1_000;
 /// The only client id to which a starting Ottla node responds.
 pub const STARTUP_PROBE_CLIENT_ID: &str = "ottla-startup-probe";

@@ -6,7 +6,7 @@ use kafka_protocol::error::ResponseError;
 use kafka_protocol::messages::produce_response::PartitionProduceResponse;
 use ottla_broker::storage::replies::{AppendRejected, AppendReply, WriteStatus};
 use ottla_client::brokers::{Brokers, RawBatch};
-use ottla_client::{Acks, IsolationLevel};
+use ottla_client::{Acks, IsolationLevel, LOG_END_TAG};
 use ottla_log::storage::{AppendInfo, OffsetMismatch};
 use ottla_wire::base::{LeaderEpoch, Offset};
 use ottla_wire::codec::text;
@@ -77,15 +77,26 @@ async fn send(connections: &Brokers, target: &Target, batch: RawBatch) -> Append
     reply(result, last_delta)
 }
 
+fn mismatch_in(result: &PartitionProduceResponse) -> Option<OffsetMismatch> {
+    let Some(field) = result.unknown_tagged_fields.get(&LOG_END_TAG) else {
+        // A leader of 0.4.0, in a cluster that is being upgraded, has only the sentence.
+        return OffsetMismatch::parse(result.error_message.as_deref()?);
+    };
+    let [log_end, expected] = [field.first_chunk()?, field.get(8..)?.first_chunk()?]
+        .map(|it| Offset(i64::from_be_bytes(*it)));
+    Some(OffsetMismatch { expected, log_end })
+}
+
 fn reply(result: PartitionProduceResponse, last_offset_delta: i32) -> AppendReply {
     let log_start = Offset(result.log_start_offset);
     if let Some(code) = ResponseError::try_from_code(result.error_code) {
+        let offset_mismatch = mismatch_in(&result);
         let invalid = result.record_errors.into_iter().map(|record| {
             (record.batch_index, record.batch_index_error_message.map(|text| text.to_string()))
         });
         return Err(AppendRejected {
             code,
-            offset_mismatch: result.error_message.as_deref().and_then(OffsetMismatch::parse),
+            offset_mismatch,
             message: result.error_message.map(|text| text.to_string()),
             record_errors: invalid.collect(),
             leader: None,

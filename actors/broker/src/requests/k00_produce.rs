@@ -514,8 +514,8 @@ fn failed(index: i32, rejected: AppendRejected, version: i16) -> PartitionProduc
     if version >= TAGGED_FIELDS
         && let Some(mismatch) = rejected.offset_mismatch
     {
-        let log_end = Bytes::copy_from_slice(&mismatch.log_end.0.to_be_bytes());
-        response.unknown_tagged_fields.insert(LOG_END_TAG, log_end);
+        let offsets = [mismatch.log_end, mismatch.expected].map(|it| it.0.to_be_bytes());
+        response.unknown_tagged_fields.insert(LOG_END_TAG, offsets.concat().into());
     }
     if version >= LEADERS
         && rejected.code == ResponseError::NotLeaderOrFollower
