@@ -1,4 +1,4 @@
-//! Tests of whom an unclean election picks at the initial metadata level, which has no log reports.
+//! Tests of whom an unclean election picks before any replica has reported its log.
 
 use super::super::testing::{broker, cluster, ids, placed};
 use super::super::*;
@@ -76,7 +76,7 @@ fn with_unclean_elections_enabled_the_best_live_replica_leads_at_once() {
         value: Some("true".to_owned()),
     });
     let one_back = after(&restart(&shrunk(), 3), &[enabled]);
-    assert_eq!(leader(&lose_disk(&one_back, 1)), 3);
+    assert!(lose_disk(&one_back, 1).lacks_report("t", 0), "after a loss, the logs are compared");
     assert_eq!(leader(&fence(&restart(&one_back, 2), &[1])), 2);
 }
 

@@ -1,11 +1,12 @@
 //! Tests of leaders and ISRs when brokers die, lag and return.
 
+use ottla_wire::base::Offset;
 use uuid::Uuid;
 
 use super::super::testing::{broker, placed, restart_with};
 use super::super::{
-    ConfigRecord, LogCondition, RegisterBrokerRecord, ResourceType, TopicRecord, decode_records,
-    encode_records, register_broker,
+    ConfigRecord, LogCondition, LogExtent, LogReport, RegisterBrokerRecord, ResourceType,
+    TopicRecord, decode_records, encode_records, recover_replicas, register_broker,
 };
 use super::*;
 
@@ -163,7 +164,14 @@ fn an_eligible_replica_outside_the_isr_may_lead() {
     assert_eq!((isrs(&led)[0].clone(), elr(&led)), (vec![2], vec![1]));
 
     // The leader loses power: the ELR member has the records that the leader had not flushed.
-    let after_power_loss = after(&back, &restart_with(&back, 1, LogCondition::Incomplete));
+    let mut after_power_loss = after(&back, &restart_with(&back, 1, LogCondition::Incomplete));
+    for (id, end) in [(BrokerId(1), 3), (BrokerId(2), 5)] {
+        let [request] = after_power_loss.report_requests(id).try_into().unwrap();
+        let log = Some(LogExtent { end: Offset(end), ..LogExtent::default() });
+        let records =
+            recover_replicas(&after_power_loss, id, Uuid::nil(), &[LogReport { request, log }]);
+        after_power_loss = after(&after_power_loss, &records);
+    }
     assert_eq!(leaders(&after_power_loss)[0].0, 2);
     assert_eq!((isrs(&after_power_loss)[0].clone(), elr(&after_power_loss)), (vec![2], vec![]));
     // A sole replica stays in the ISR.

@@ -166,11 +166,9 @@ fn filters_compare_names_by_their_pattern_type() {
 }
 
 #[test]
-fn changes_are_idempotent_bounded_and_gated_by_the_level() {
+fn changes_are_idempotent_and_bounded() {
     let (one, rng) = (acl("Allow User:a * Read t"), &mut FixedRng::default());
     let twice = [one.clone(), one];
-    let early = create_acls(&MetadataImage::default(), &twice, rng);
-    assert!(early.records.is_empty() && early.response.is_err());
     let image = created(&MetadataImage::default(), &twice);
     assert_eq!((image.acls().count(), create_acls(&image, &twice, rng).records.len()), (1, 0));
 
