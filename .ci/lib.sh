@@ -1,7 +1,7 @@
 # shellcheck shell=bash
 # Shared by the scripts of this folder, which source it in the root of the repository.
 
-export LAST_RELEASE=5d4b22ee
+export LAST_RELEASE=90a4ac6c
 
 # use_tools PROGRAM...: puts what .ci/setup has installed into the path, and checks for the programs.
 use_tools() {

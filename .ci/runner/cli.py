@@ -55,15 +55,13 @@ def start_order(test: Test) -> tuple[bool, int]:
 
 
 @functools.cache
-def released_binary(condition: str) -> str:
-    if condition == "previous release":
-        return os.environ.get("OTTLA_PREVIOUS_BIN") or output_of(".ci/build-release").strip()
-    return output_of(".ci/build-release", condition.removeprefix("release ")).strip()
+def previous_release() -> str:
+    return os.environ.get("OTTLA_PREVIOUS_BIN") or output_of(".ci/build-release").strip()
 
 
 def prepare(test: Test, at_full_size: bool) -> None:
-    if "release" in test.condition:
-        test.environment["OTTLA_PREVIOUS_BIN"] = os.path.abspath(released_binary(test.condition))
+    if test.condition == "previous release":
+        test.environment["OTTLA_PREVIOUS_BIN"] = os.path.abspath(previous_release())
     if test.tier == "full":
         test.timeout_seconds = 2 * HOUR
     for prefix, sizes in FULL_SIZES.items():

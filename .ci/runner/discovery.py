@@ -10,7 +10,7 @@ from typing import Any
 from .execution import ROOT, Test
 
 IGNORED_TEST = re.compile(r"^test (\S+)(?: - should panic)? \.\.\. ignored(?:, (.*))?$", re.MULTILINE)
-TIER_MARK = re.compile(r"(gate|full)(?:: (alone|previous release|release \w+))?")
+TIER_MARK = re.compile(r"(gate|full)(?:: (alone|previous release))?")
 
 
 def output_of(*command: str) -> str:

@@ -72,22 +72,29 @@ impl OttlaCluster {
     /// Like [`start`](Self::start), but with one set of options for each broker.
     #[track_caller]
     pub fn start_each(options: &[OttlaOptions]) -> Self {
-        Self::form(options, "controller.quorum.voters", |id| format!("{id}@"))
+        Self::start_voters(&Self::as_voters(options))
+    }
+
+    /// Completes the options of each broker to those of a voter, with an id and ports.
+    pub fn as_voters(options: &[OttlaOptions]) -> Vec<OttlaOptions> {
+        Self::configure(options, "controller.quorum.voters", |id| format!("{id}@"))
     }
 
     /// Like [`start`](Self::start), but configures the controllers' bootstrap addresses instead of
     /// a voter list.
     #[track_caller]
     pub fn start_by_addresses(count: usize, options: &OttlaOptions) -> Self {
-        Self::form(&vec![options.clone(); count], "controller.quorum.bootstrap.servers", |_| {
-            String::new()
-        })
+        let (options, key) = (vec![options.clone(); count], "controller.quorum.bootstrap.servers");
+        Self::start_voters(&Self::configure(&options, key, |_| String::new()))
     }
 
-    /// Starts brokers that list all controller addresses in the setting `key`. `prefix` maps a node
-    /// id to the text before its address, such as `1@`.
-    #[track_caller]
-    fn form(options: &[OttlaOptions], key: &str, prefix: fn(u32) -> String) -> Self {
+    /// Lists all controller addresses in the setting `key`. `prefix` maps a node id to the text
+    /// before its address, such as `1@`.
+    fn configure(
+        options: &[OttlaOptions],
+        key: &str,
+        prefix: fn(u32) -> String,
+    ) -> Vec<OttlaOptions> {
         let count = options.len();
         let ports = free_ports(count * 2);
         let (clients, controllers) = ports.split_at(count);
@@ -96,29 +103,36 @@ impl OttlaCluster {
             .map(|(id, port)| format!("{}127.0.0.1:{port}", prefix(id)))
             .collect();
         let voters = voters.join(",");
-        let started: Vec<_> = (1..)
+        (1..)
             .zip(clients.iter().zip(controllers))
             .zip(options)
             .map(|((id, (client, controller)), options)| {
                 let listeners =
                     format!("PLAINTEXT://127.0.0.1:{client},CONTROLLER://127.0.0.1:{controller}");
-                let options = options
+                options
                     .clone()
                     .set("node.id", id)
                     .set("process.roles", "broker,controller")
                     .set(key, &voters)
                     .set("controller.listener.names", "CONTROLLER")
-                    .set("listeners", listeners);
-                // Start them in parallel: no broker is ready until a majority is running.
-                thread::spawn(move || options.start())
+                    .set("listeners", listeners)
             })
-            .collect();
+            .collect()
+    }
+
+    /// Starts brokers with the options from [`as_voters`](Self::as_voters).
+    #[track_caller]
+    pub fn start_voters(options: &[OttlaOptions]) -> Self {
+        // Start them in parallel: no broker is ready until a majority is running.
+        let started: Vec<_> =
+            options.iter().cloned().map(|it| thread::spawn(move || it.start())).collect();
         // Join every thread before failing, or the brokers that did start would outlive the test.
         let started: Vec<_> = started.into_iter().map(thread::JoinHandle::join).collect();
         let nodes = started.into_iter().map(|node| node.expect("the broker starts"));
+        let last_port = |it: &OttlaOptions| it.get("listeners")?.rsplit(':').next()?.parse().ok();
         Self {
             nodes: nodes.collect(),
-            first_controller_port: controllers.first().copied().unwrap_or(0),
+            first_controller_port: options.first().and_then(last_port).unwrap_or(0),
         }
     }
 

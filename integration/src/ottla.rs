@@ -66,6 +66,11 @@ impl OttlaOptions {
         spawn(self, dir, 0)
     }
 
+    /// The port of a broker that was [spawned](Self::spawn) in `dir`, once it is ready.
+    pub fn ready_port(dir: &Path) -> Option<u16> {
+        port_from(&fs::read_to_string(dir.join(PORT_FILE)).ok()?)
+    }
+
     /// The last value that a property was set to.
     pub fn get(&self, key: &str) -> Option<&str> {
         self.overrides.iter().rfind(|(known, _)| known == key).map(|(_, value)| value.as_str())
@@ -243,10 +248,8 @@ fn spawn(options: &OttlaOptions, dir: &Path, port: u16) -> ChildProcess {
     command.arg("start").arg("--port-file").arg(&port_file);
     command.arg("--override").arg(format!("log.dirs={}", data.display()));
     command.arg("--override").arg(format!("listeners=PLAINTEXT://127.0.0.1:{port}"));
-    if options.binary.is_none() {
-        // The brokers of concurrent tests would compete for the default port.
-        command.args(["--override", "ottla.http.listener="]);
-    }
+    // The brokers of concurrent tests would compete for the default port.
+    command.args(["--override", "ottla.http.listener="]);
     for (key, value) in &options.overrides {
         command.arg("--override").arg(format!("{key}={value}"));
     }
@@ -260,13 +263,13 @@ fn spawn(options: &OttlaOptions, dir: &Path, port: u16) -> ChildProcess {
 fn launch(options: &OttlaOptions, dir: &Path, port: u16) -> (ChildProcess, u16, Duration) {
     // Build the binary first, so that the build does not count as startup time.
     binary::ottla();
-    let (started, port_file) = (Instant::now(), dir.join(PORT_FILE));
+    let started = Instant::now();
     let mut child = spawn(options, dir, port);
     let found = poll_until(START_TIMEOUT, || {
         if let Some(status) = child.exit_status() {
             panic!("the broker ended at start with {status}:\n{}", child.tail());
         }
-        port_from(&fs::read_to_string(&port_file).ok()?)
+        OttlaOptions::ready_port(dir)
     });
     match found {
         Some(port) => (child, port, started.elapsed()),

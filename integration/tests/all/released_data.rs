@@ -24,16 +24,22 @@
 //! timeline. `transacted` has the numbers 1 to 10 between aborted transactions. The numbers 1 to
 //! 100 of `tiered` are only in the bucket, and the paused mirror `standby` has copied 1 to 20 to
 //! `mirrored`. The killed broker has the number 101 of `tiered` on its disk, but not in a point.
+//!
+//! [`scripted`] describes the later formats.
+
+mod dead_node;
+mod kills;
+mod power_loss;
+mod scripted;
 
 use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
 
-use ottla_integration::{
-    OttlaCluster, OttlaOptions, OttlaProcess, ZooKeeperProcess, binary, wait_for,
-};
+use ottla_integration::{OttlaOptions, OttlaProcess, ZooKeeperProcess, binary, wait_for};
 use tempfile::TempDir;
 
+use self::kills::Start;
 use crate::cli::ottla;
 use crate::cluster_faults::wait_for_line;
 
@@ -76,17 +82,17 @@ fn assert_intact(broker: &OttlaProcess) {
 pub(crate) fn unpack(name: &str) -> TempDir {
     let dir = tempfile::tempdir().expect("a directory");
     let archive = binary::workspace_dir().join("integration/fixtures").join(name);
-    let unpacked = Command::new("tar").arg("xzf").arg(archive).arg("-C").arg(dir.path()).status();
+    let unpacked = Command::new("tar").arg("xf").arg(archive).arg("-C").arg(dir.path()).status();
     assert!(unpacked.expect("tar runs").success());
     dir
 }
 
-fn assert_opens_intact(state: &str) {
+fn assert_opens_intact(state: &str, start: Start) {
     let dir = unpack("format-1.tar.gz");
     let data: &Path = &dir.path().join(state);
     // The group has been empty since the fixture was made, so keep its offsets from expiring.
     let options = OttlaOptions::default().set("offsets.retention.minutes", i32::MAX);
-    let mut broker = options.data_dir(data).start();
+    let mut broker = start.broker(options, data);
     assert_intact(&broker);
     // Check again with the data as this release has written it.
     broker.restart();
@@ -98,12 +104,12 @@ fn assert_opens_intact(state: &str) {
 
 #[test]
 fn data_of_a_stopped_broker_opens_intact() {
-    assert_opens_intact("stopped");
+    assert_opens_intact("stopped", Start::Plain);
 }
 
 #[test]
 fn data_of_a_killed_broker_opens_intact() {
-    assert_opens_intact("killed");
+    assert_opens_intact("killed", Start::Plain);
 }
 
 #[test]
@@ -119,12 +125,10 @@ fn the_first_releases_data_is_whole_after_its_offsets_are_compacted() {
     assert_intact(&broker);
 }
 
-fn cluster_opens_whole(state: &str) {
+fn cluster_opens_whole(state: &str, start: Start) {
     let dir = unpack("format-2.tar.gz");
     let options = OttlaOptions::default().set("offsets.retention.minutes", i32::MAX);
-    let data = |id| dir.path().join(format!("{state}/node-{id}"));
-    let mut cluster =
-        OttlaCluster::start_each(&[1, 2, 3].map(|id| options.clone().data_dir(data(id))));
+    let mut cluster = start.cluster(&options, &dir.path().join(state));
     for topic in ["plain", "packed", "__consumer_offsets"] {
         cluster.wait_for_isr(topic, 3);
     }
@@ -146,29 +150,35 @@ fn cluster_opens_whole(state: &str) {
 #[test]
 #[ignore = "gate"]
 fn what_a_stopped_cluster_left_opens_whole() {
-    cluster_opens_whole("stopped");
+    cluster_opens_whole("stopped", Start::Plain);
 }
 
 #[test]
 #[ignore = "gate"]
 fn what_a_killed_cluster_left_opens_whole() {
-    cluster_opens_whole("killed");
+    cluster_opens_whole("killed", Start::Plain);
+}
+
+/// The options for the cluster of format 3.
+fn with_acls() -> OttlaOptions {
+    OttlaOptions::default()
+        .set("offsets.retention.minutes", i32::MAX)
+        .set("group.initial.rebalance.delay.ms", 0)
+        .set("transaction.abort.timed.out.transaction.cleanup.interval.ms", 200)
+        .set("authorizer.class.name", "org.apache.kafka.metadata.authorizer.StandardAuthorizer")
+        .set("super.users", "User:ANONYMOUS")
 }
 
 #[test]
 #[ignore = "gate"]
 fn transactions_users_acls_and_znodes_of_format_3_open_intact() {
+    assert_format_3_opens(Start::Plain);
+}
+
+fn assert_format_3_opens(start: Start) {
     for state in ["stopped", "killed"] {
         let dir = unpack("format-3.tar.gz");
-        let options = OttlaOptions::default()
-            .set("offsets.retention.minutes", i32::MAX)
-            .set("group.initial.rebalance.delay.ms", 0)
-            .set("transaction.abort.timed.out.transaction.cleanup.interval.ms", 200)
-            .set("authorizer.class.name", "org.apache.kafka.metadata.authorizer.StandardAuthorizer")
-            .set("super.users", "User:ANONYMOUS");
-        let data = |id| dir.path().join(format!("{state}/node-{id}"));
-        let mut cluster =
-            OttlaCluster::start_each(&[1, 2, 3].map(|id| options.clone().data_dir(data(id))));
+        let mut cluster = start.cluster(&with_acls(), &dir.path().join(state));
         for topic in ["plain", "packed", "transacted", "compacted", "__consumer_offsets"] {
             cluster.wait_for_isr(topic, 3);
         }
@@ -197,6 +207,10 @@ fn transactions_users_acls_and_znodes_of_format_3_open_intact() {
 #[test]
 #[ignore = "gate"]
 fn schemas_connectors_queues_and_groups_of_format_4_open_intact() {
+    assert_format_4_opens(Start::Plain);
+}
+
+fn assert_format_4_opens(start: Start) {
     for state in ["stopped", "killed"] {
         let dir = unpack("format-4.tar.gz");
         let options = OttlaOptions::default()
@@ -204,9 +218,7 @@ fn schemas_connectors_queues_and_groups_of_format_4_open_intact() {
             .set("ottla.connect.allowed.paths", "/tmp")
             .set("offsets.retention.minutes", i32::MAX)
             .set("group.initial.rebalance.delay.ms", 0);
-        let data = |id| dir.path().join(format!("{state}/node-{id}"));
-        let mut cluster =
-            OttlaCluster::start_each(&[1, 2, 3].map(|id| options.clone().data_dir(data(id))));
+        let mut cluster = start.cluster(&options, &dir.path().join(state));
         for topic in ["plain", "packed", "jobs", "_schemas", "__consumer_offsets"] {
             cluster.wait_for_isr(topic, 3);
         }
@@ -238,12 +250,12 @@ fn with_bucket(dir: &Path) -> [(&'static str, String); 3] {
 }
 
 /// Starts a broker on the data in `dir`, checks it, and adds a restore point.
-fn assert_format_5_opens(dir: &Path, tiered_count: u32) {
+fn assert_format_5_opens(dir: &Path, tiered_count: u32, start: Start) {
     let mut options = OttlaOptions::default().set("group.initial.rebalance.delay.ms", 0);
     for (key, value) in with_bucket(dir) {
         options = options.set(key, value);
     }
-    let mut broker = options.data_dir(dir.join("data")).start();
+    let mut broker = start.broker(options, &dir.join("data"));
     assert_intact(&broker);
     numbers(&broker, "transacted", 10);
     numbers(&broker, "tiered", tiered_count);
@@ -261,8 +273,8 @@ fn assert_format_5_opens(dir: &Path, tiered_count: u32) {
 #[ignore = "gate"]
 fn the_backup_tiered_topic_and_mirror_of_format_5_continue() {
     let dir = unpack("format-5.tar.gz");
-    assert_format_5_opens(&dir.path().join("stopped"), 100);
-    assert_format_5_opens(&dir.path().join("killed"), 101);
+    assert_format_5_opens(&dir.path().join("stopped"), 100, Start::Plain);
+    assert_format_5_opens(&dir.path().join("killed"), 101, Start::Plain);
 }
 
 #[test]
@@ -278,5 +290,34 @@ fn the_bucket_of_format_5_is_restored() {
     words.extend(settings.iter().map(|(key, value)| format!("--override={key}={value}")));
     let outcome = ottla("restore", &words, "");
     assert_eq!(outcome.exit, 0, "{outcome:?}");
-    assert_format_5_opens(&dir, 100);
+    assert_format_5_opens(&dir, 100, Start::Plain);
+}
+
+#[test]
+#[ignore = "full"]
+fn formats_1_and_2_open_whole_after_kills_during_the_migration() {
+    for state in ["stopped", "killed"] {
+        assert_opens_intact(state, Start::AfterKills);
+        cluster_opens_whole(state, Start::AfterKills);
+    }
+}
+
+#[test]
+#[ignore = "full"]
+fn format_3_opens_whole_after_kills_during_the_migration() {
+    assert_format_3_opens(Start::AfterKills);
+}
+
+#[test]
+#[ignore = "full"]
+fn format_4_opens_whole_after_kills_during_the_migration() {
+    assert_format_4_opens(Start::AfterKills);
+}
+
+#[test]
+#[ignore = "full"]
+fn format_5_opens_whole_after_kills_during_the_migration() {
+    let dir = unpack("format-5.tar.gz");
+    assert_format_5_opens(&dir.path().join("stopped"), 100, Start::AfterKills);
+    assert_format_5_opens(&dir.path().join("killed"), 101, Start::AfterKills);
 }

@@ -1,14 +1,16 @@
 //! Upgrades clusters of the previous release node by node. `.ci/test --full upgrade` builds that
-//! release. The tests that name a1aa9620 need one that neither fsyncs markers nor merges logs.
+//! release.
 
+use std::collections::BTreeMap;
 use std::io::Write;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::Stdio;
 use std::sync::mpsc::{self, RecvTimeoutError, Sender};
 use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
-use ottla_integration::raw::{self, RawClient};
+use ottla_integration::cluster::free_ports;
+use ottla_integration::raw::RawClient;
 use ottla_integration::{OttlaCluster, binary, tools, wait_for};
 use ottla_metadata::MetadataLevel;
 use serde_json::json;
@@ -18,10 +20,6 @@ use crate::cluster_faults::{command_output, wait_for_line};
 use crate::cluster_status::{of_nodes, wait_for_status};
 use crate::features::metadata_level;
 use crate::offsets_topic::{commit_end_offsets, wait_for_committed_offset};
-use crate::replica_recovery::{cut_power, lose_pages};
-use crate::transaction_coordinator::cut_last_batch;
-use crate::transactions::Client;
-use crate::transactions_from_kafka::advised_resolution;
 
 /// The topic that is written throughout.
 const LOADED: &str = "loaded";
@@ -35,9 +33,9 @@ pub(crate) fn previous_release() -> PathBuf {
     std::env::var_os(binary::PREVIOUS).expect("OTTLA_PREVIOUS_BIN names a binary").into()
 }
 
-/// The level of a cluster that runs the previous release. Level 1 had no name yet.
+/// The level of a cluster that runs the previous release.
 fn previous_level(bootstrap: &str) -> i16 {
-    metadata_level(bootstrap).parse().unwrap_or(1)
+    metadata_level(bootstrap).parse().expect("a level")
 }
 
 /// An idempotent producer that writes numbered records with acks=all until it is finished.
@@ -247,129 +245,61 @@ fn a_controller_of_the_previous_release_holds_the_level_and_gets_no_replicas() {
     assert!(refused.contains("only a controller"), "{refused}");
 }
 
-#[test]
-#[ignore = "full: release a1aa9620"]
-fn a_merge_waits_for_the_last_node_to_start_with_the_new_version() {
-    let mut cluster = OttlaCluster::start(3, &replicated().binary(previous_release()));
-    let mut client = RawClient::connect(cluster.node(1).port()).expect("connected");
-    for (topic, replicas, count) in [(MOVED, "1", 1), (LOADED, "1:2", 2)] {
-        let create = format!("topics --create --topic {topic} --replica-assignment {replicas}");
-        command_output(&create, &cluster.bootstrap());
-        cluster.wait_for_isr(topic, count);
-        for _ in 0..4 {
-            client.send_batch(topic, 0, -1, raw::batch(None, &["value".into()])).expect("sent");
-            client.produced().expect("a response");
-        }
-    }
-    cut_power(&mut cluster, &[1, 2, 3]);
-    lose_pages(&cluster.node(1).data_dir(), MOVED, &[1]);
-    lose_pages(&cluster.node(1).data_dir(), LOADED, &[1]);
-    lose_pages(&cluster.node(2).data_dir(), LOADED, &[2]);
-
-    (1..=2).for_each(|id| cluster.node(id).set_binary(None));
-    cluster.start_again(&[1, 2, 3]);
-    wait_for_line("waiting for all nodes to be upgraded", || cluster.node(1).log());
-    // The previous release must read the empty ISRs, and write a snapshot that keeps them.
-    fill_metadata_log(&mut cluster, 3);
-    cluster.node(3).stop();
-    cluster.node(3).set_binary(None);
-    cluster.start_again(&[3]);
-    wait_for_line("restored=2 lost=1", || cluster.node(1).log());
-    wait_for_line("power loss partition=loaded-0 restored=2", || cluster.node(2).log());
-}
-
-#[test]
-#[ignore = "full: release a1aa9620"]
-fn an_inherited_commit_waits_for_the_operator_after_a_power_loss_on_all_nodes() {
-    // The partition ends with the records of b, and the coordinator with the decision of c.
-    resolve_after_losing(&[LOADED, LOADED, LOADED, "__transaction_state"], "abort", &["a", "d"]);
-}
-
-#[test]
-#[ignore = "full: release a1aa9620"]
-fn a_commit_whose_marker_all_nodes_lost_waits_for_the_operator() {
-    resolve_after_losing(&[LOADED], "commit", &["a", "c", "d"]);
-}
-
-#[test]
-#[ignore = "full: release a1aa9620"]
-fn an_inherited_commit_is_completed_as_recorded() {
-    // The marker and the completion of c, as if the brokers had been killed just before them.
-    resolve_after_losing(&[LOADED, "__transaction_state"], "recorded", &["a", "c", "d"]);
-}
-
-#[test]
-#[ignore = "full: release a1aa9620"]
-fn an_inherited_abort_waits_for_the_operator_only_where_it_may_hide_a_commit() {
-    let python = tools::Python::fetch();
-    let mut cluster = OttlaCluster::start(3, &replicated().binary(previous_release()));
-    let bootstrap = cluster.bootstrap();
-    let mut client = Client::start(python.program("confluent.py"), &bootstrap, &[]);
-    for (topic, committed) in [("cut", &["a"][..]), ("first", &[])] {
-        command_output(
-            &format!("topics --create --topic {topic} --replication-factor 3"),
-            &bootstrap,
-        );
-        client.init(topic, topic);
-        for value in committed {
-            client.write(topic, &[topic], value);
-            client.step(topic, "commit");
-        }
-        client.write(topic, &[topic], "open");
-        client.assert_reads("read_uncommitted", topic, &[committed, &["open"]].concat());
-    }
-    cut_power(&mut cluster, &[1, 2, 3]);
-    for id in 1..=3 {
-        // The open record, and the marker of a.
-        (0..2).for_each(|_| cut_last_batch(&cluster.node(id).data_dir(), "cut"));
-        cluster.node(id).set_binary(None);
-    }
-    cluster.start_again(&[1, 2, 3]);
-    let mut go_on = |topic: &str, expected: &[&str]| {
-        client.init("successor", topic);
-        client.write("successor", &[topic], "b");
-        client.step("successor", "commit");
-        client.assert_reads("read_committed", topic, expected);
-    };
-    go_on("first", &["b"]);
-    thread::scope(|scope| {
-        scope.spawn(|| go_on("cut", &["a", "b"]));
-        let advice = advised_resolution(|| (1..=3).map(|id| cluster.node(id).log()).collect());
-        wait_for_line(&advice, || command_output("doctor", &bootstrap));
-        command_output(&advice, &bootstrap);
+/// The contents of all files below `dir`.
+fn files(dir: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
+    let paths = std::fs::read_dir(dir).expect("a directory").flatten().map(|it| it.path());
+    let contents = paths.flat_map(|path| match std::fs::read(&path) {
+        Ok(bytes) => BTreeMap::from([(path, bytes)]),
+        Err(_) => files(&path),
     });
+    contents.collect()
 }
 
-/// The previous release commits a, aborts b, commits c, and loses the last batch of each of `lost`.
-/// The new version then gets the operator's `choice`, and commits d.
-fn resolve_after_losing(lost: &[&str], choice: &str, committed: &[&str]) {
-    let python = tools::Python::fetch();
-    let options = replicated().set("transaction.state.log.num.partitions", 1);
-    let mut cluster = OttlaCluster::start(3, &options.binary(previous_release()));
-    let bootstrap = cluster.bootstrap();
-    command_output(&format!("topics --create --topic {LOADED} --replication-factor 3"), &bootstrap);
-    let mut client = Client::start(python.program("confluent.py"), &bootstrap, &[]);
-    client.init("main", "main");
-    for (value, end) in [("a", "commit"), ("b", "abort"), ("c", "commit")] {
-        client.write("main", &[LOADED], value);
-        client.step("main", end);
+#[test]
+#[ignore = "full: previous release"]
+fn a_cluster_below_the_floor_refuses_a_new_node_until_it_has_stopped_once() {
+    let held = replicated().set("ottla.metadata.level.auto.upgrade", false);
+    let mut cluster = OttlaCluster::start(3, &held.binary(previous_release()));
+    let (bootstrap, below) = (cluster.bootstrap(), (MetadataLevel::FLOOR.0 - 1).to_string());
+    let raise = format!("features upgrade --feature ottla.metadata.level={below}");
+    wait_for_line("was upgraded", || command_output(&raise, &bootstrap));
+    command_output(&format!("topics --create --topic {LOADED} --partitions 3"), &bootstrap);
+    let load = Load::start(&bootstrap);
+
+    cluster.node(1).stop();
+    cluster.node(1).set_binary(None);
+    let upgraded = cluster.node(1).options().clone();
+    let listener = format!("PLAINTEXT://127.0.0.1:{}", free_ports(1)[0]);
+    let added = upgraded.clone().set("node.id", 4).set("process.roles", "broker");
+    let (dir, empty) = (tempfile::tempdir().expect("made"), tempfile::tempdir().expect("made"));
+    for (options, data) in [
+        (upgraded, cluster.node(1).data_dir()),
+        (added.set("listeners", listener), empty.path().to_owned()),
+    ] {
+        let before = files(&data);
+        let mut refused = options.data_dir(&data).spawn(dir.path());
+        assert!(!refused.wait_for_exit(LIMIT).success());
+        let said = refused.output();
+        let last = said.lines().last().unwrap_or_default();
+        assert!(last.contains("upgrade all nodes to 0.4.0") && last.contains("stop all"), "{said}");
+        let after = files(&data);
+        let changed =
+            before.keys().chain(after.keys()).filter(|it| before.get(*it) != after.get(*it));
+        assert_eq!(Vec::from_iter(changed), [] as [&PathBuf; 0]);
     }
-    client.assert_reads("read_committed", LOADED, &["a", "c"]);
-    let completed = || command_output("transactions describe --transactional-id main", &bootstrap);
-    wait_for_line("CompleteCommit", completed);
-    cut_power(&mut cluster, &[1, 2, 3]);
+    cluster.node(1).set_binary(Some(previous_release()));
+    cluster.node(1).start_again();
+    cluster.wait_for_isr(LOADED, 3);
+    assert_eq!(metadata_level(&bootstrap), below);
+    let count = load.finish();
+
     for id in 1..=3 {
-        let data = cluster.node(id).data_dir();
-        lost.iter().for_each(|topic| cut_last_batch(&data, topic));
+        cluster.node(id).stop();
         cluster.node(id).set_binary(None);
     }
     cluster.start_again(&[1, 2, 3]);
-    let logs = || (1..=3).map(|id| cluster.node(id).log()).collect();
-    let advice = advised_resolution(logs);
-    wait_for_line(&advice, || command_output("doctor", &bootstrap));
-    command_output(&advice.replace("=commit", &format!("={choice}")), &bootstrap);
-    client.init("successor", "main");
-    client.write("successor", &[LOADED], "d");
-    client.step("successor", "commit");
-    client.assert_reads("read_committed", LOADED, committed);
+    // The setting still holds every level above the floor.
+    let floor = MetadataLevel::FLOOR.0;
+    wait_for_status(&bootstrap, |it| it["status"] == "healthy" && it["metadataLevel"] == floor);
+    assert_has(&cluster, LOADED, 0..count);
 }

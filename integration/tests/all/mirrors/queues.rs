@@ -48,16 +48,6 @@ fn finished_jobs_stay_finished_and_only_changed_settings_follow() {
 }
 
 #[test]
-#[ignore = "full: release 64f48a67"]
-fn a_source_that_hides_its_finished_jobs_is_noted_before_the_promotion() {
-    let brokers = [with_queues().binary(previous_release()).start(), with_queues().start()];
-    let [source, copy] = brokers.each_ref().map(|it| Site(it.bootstrap()));
-    work_behind_a_delayed_job(&source);
-    copy.mirror(&source);
-    copy.wait_for(DRY_RUN, "up to 3 finished jobs may run again");
-}
-
-#[test]
 #[ignore = "full: previous release"]
 fn a_mirror_of_the_previous_release_resumes_after_each_side_is_upgraded() {
     let mut brokers = [(); 2].map(|()| with_queues().binary(previous_release()).start());

@@ -215,12 +215,12 @@ impl Database {
 
     /// Runs statements in one transaction.
     #[track_caller]
-    pub(super) fn sql(&self, sql: &str) -> String {
+    pub(crate) fn sql(&self, sql: &str) -> String {
         self.try_sql(sql).unwrap()
     }
 
     #[track_caller]
-    pub(super) fn wait_for(&self, sql: &str, expected: &str) {
+    pub(crate) fn wait_for(&self, sql: &str, expected: &str) {
         let mut last = Err(String::new());
         eventually(|| {
             last = self.try_sql(sql);

@@ -111,8 +111,31 @@ fn plain_rows_may_mix_milliseconds_and_microseconds() {
     rig.db.wait_for(years, "{2024,2024,2999}");
 }
 
-/// `backlog` is a row that the release's sink could write, and `keys` are those of the records.
-fn connectors_go_on_after_an_upgrade(backlog: &str, keys: &str) {
+#[test]
+#[ignore = "gate"]
+fn a_sink_with_the_positions_of_0_1_1_goes_on_reading_by_the_default_encodings() {
+    let rig = Rig::start();
+    rig.db.sql("CREATE TABLE t (born timestamp)");
+    let produce = |year: i64| {
+        let row = json!({"born": (year - 1970) * 366 * 86_400_000_000});
+        rig.produce("t", &format!("|{}\n", json!({"op": "c", "source": {}, "after": row})));
+    };
+    let years = "SELECT array_agg(extract(year FROM born) ORDER BY born) FROM t";
+    produce(1990);
+    rig.rest.create("sink", &sink(&rig.db, &json!({"topics": "t"})));
+    rig.db.wait_for(years, "{1990}");
+    rig.control("sink", "stop");
+    rig.rest.wait_for("sink", "STOPPED");
+    // That release noted nothing but positions. A new sink would fail on this value.
+    rig.db.sql("DELETE FROM ottla_sink_offsets WHERE partition < 0");
+    produce(1971);
+    rig.control("sink", "resume");
+    rig.db.wait_for(years, "{1971,1990}");
+}
+
+#[test]
+#[ignore = "full: previous release"]
+fn connectors_of_the_previous_release_keep_their_keys_and_values() {
     let mut rig = Rig::of_release(Database::start(), previous_release());
     create_table(&rig.db, "public");
     rig.db.sql(&format!("INSERT INTO t VALUES (1, {CLEAR})"));
@@ -128,7 +151,7 @@ fn connectors_go_on_after_an_upgrade(backlog: &str, keys: &str) {
         rig.control(&format!("{name}-sink"), "pause");
         rig.rest.wait_for(&format!("{name}-sink"), "PAUSED");
     }
-    rig.db.sql(&format!("INSERT INTO t VALUES (2, {backlog})"));
+    rig.db.sql(&format!("INSERT INTO t VALUES (2, {CLEAR})"));
     rig.values("plain.public.t", 2);
     rig.broker.set_binary(None);
     // The second start finds the offsets of this release.
@@ -146,7 +169,7 @@ fn connectors_go_on_after_an_upgrade(backlog: &str, keys: &str) {
             assert_copied(&rig, name);
         }
     }
-    assert_eq!(consume(&rig.broker.bootstrap(), "plain.public.t", "%k;"), keys);
+    assert_eq!(consume(&rig.broker.bootstrap(), "plain.public.t", "%k;"), ";;;;");
     for (name, row) in [("plain", "/after"), ("typed", "/payload/after")] {
         let topic = format!("{name}.public.t");
         let values = rig.values(&topic, 4);
@@ -157,16 +180,4 @@ fn connectors_go_on_after_an_upgrade(backlog: &str, keys: &str) {
         let report = rig.printed_by(&format!("verify {name}"));
         assert!(report.contains("The copy is equal"), "{report}");
     }
-}
-
-#[test]
-#[ignore = "full: release 64f48a67"]
-fn connectors_of_0_1_1_keep_their_keys_and_values() {
-    connectors_go_on_after_an_upgrade(AMBIGUOUS, r#"{"id":1};{"id":2};{"id":1};{"id":3};"#);
-}
-
-#[test]
-#[ignore = "full: previous release"]
-fn connectors_of_the_previous_release_keep_their_keys_and_values() {
-    connectors_go_on_after_an_upgrade(CLEAR, ";;;;");
 }
