@@ -108,7 +108,7 @@ fn units(
         base: segment.base_offset,
         end: segment.end_offset,
         bytes: segment.size.into(),
-        is_expired: Some(index < local.expired_segments),
+        is_expired: Some(retention_ms >= 0 && index < local.expired_segments),
     }));
     Some(units)
 }

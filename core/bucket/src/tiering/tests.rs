@@ -84,6 +84,8 @@ fn age_deletes_in_offset_order_and_nothing_of_unknown_age() {
     assert_eq!(start(Some(saved(30)), 125), 30);
     assert_eq!(start(Some(saved(10)), 125), 0);
     assert_eq!(start(None, 125), 0);
+    let ageless = next_range(range(20, 30), &local, Some(&saved(30)), FOREVER, true, 125);
+    assert_eq!(ageless.start, Offset(20));
 }
 
 #[test]
