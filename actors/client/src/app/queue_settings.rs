@@ -22,10 +22,19 @@ pub(super) const DELIVERY_LIMIT: &str = "share.delivery.count.limit";
 /// The group setting for the first delay before a record is delivered again.
 pub(super) const BACKOFF: &str = "ottla.share.backoff.ms";
 
+const RETENTION: &str = "retention.ms";
+
 type Values = BTreeMap<String, String>;
 
 /// The result of a change of settings. The inner error is a refusal that a retry would meet again.
 type Altered = Result<Result<(), Refusal>, Error>;
+
+/// What to ask for a topic of dead letters that a client writes, the best first. Kafka refuses the
+/// size limit, and a hosted one may also insist on an age limit.
+fn dead_letter_settings() -> [Values; 2] {
+    let all = [(RETENTION, "-1"), (DEAD_LETTER_ENABLE, "true"), (MAX_EXPIRED_BYTES, "-2")];
+    [&all[..], &all[..1]].map(|it| it.iter().map(|&(key, it)| (key.into(), it.into())).collect())
+}
 
 fn as_config_error(refusal: Refusal) -> Error {
     Error::Config(refusal.to_string())
@@ -114,17 +123,29 @@ impl Client {
     /// queues instead.
     #[doc(hidden)]
     pub async fn ensure_dead_letter_topic(&self, new: NewTopic) -> Result<(), Error> {
-        let all = [("retention.ms", "-1"), (DEAD_LETTER_ENABLE, "true"), (MAX_EXPIRED_BYTES, "-2")];
-        // Kafka refuses the size limit, and a hosted one may also insist on an age limit.
-        for settings in [&all[..], &all[..1]] {
+        for settings in dead_letter_settings() {
             let mut asked = new.clone();
-            asked.configs.extend(settings.iter().map(|&(key, it)| (key.into(), it.into())));
+            asked.configs.extend(settings);
             match self.ensure_topic(asked).await {
                 Err(Error::Topic { cause, .. }) if !cause.error.is_retriable() => {}
                 result => return result,
             }
         }
         self.ensure_topic(new).await
+    }
+
+    /// Gives an existing topic the settings of [`Self::ensure_dead_letter_topic`], as far as that
+    /// is allowed, unless it has a retention of its own.
+    pub(super) async fn keep_dead_letters(&self, topic: &str) -> Result<(), Error> {
+        let own = self.own_values(Route::Any, ResourceKind::Topic, topic).await;
+        if own.is_ok_and(|it| !it.contains_key(RETENTION)) {
+            for settings in dead_letter_settings() {
+                if self.set_values(ResourceKind::Topic, topic, &settings).await?.is_ok() {
+                    break;
+                }
+            }
+        }
+        Ok(())
     }
 
     /// Creates a topic unless it exists, and turns on its setting `flag`.

@@ -143,6 +143,8 @@ async fn add_dead_letters(
     }
     let created = client.ensure_dead_letter_topic(NewTopic::new(&topic, -1)).await;
     created.map_err(|error| if error.is_retriable() { error } else { drops_jobs(&error) })?;
+    // The attempt above may have created it, with a retention that waits only for the broker's.
+    client.keep_dead_letters(&topic).await?;
     let limit = settings.iter().find(|it| it.name == DELIVERY_LIMIT);
     let limit = limit.and_then(|it| it.value.as_ref()?.parse().ok());
     let last_delivery = limit.unwrap_or(DEFAULT_DELIVERY_LIMIT);
