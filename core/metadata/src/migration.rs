@@ -10,13 +10,14 @@
 //! The first rise waits for no node, so that one that is gone blocks nothing. That is safe because
 //! a node does not start beside one that serves below the floor, and a late one cannot read on.
 
-use ottla_config::Remark;
+use ottla_config::{DEFAULT_RETENTION_MS, MAX_EXPIRED_BYTES, Remark};
 
 use super::image::{BrokerImage, ConfigResource, MetadataImage};
 use super::level::MetadataLevel;
 use super::loss::UNSYNCED_COORDINATOR;
 use super::record::{ConfigRecord, MetadataRecord};
 use super::unclean::UNDECLARED;
+use crate::{ResourceType, TopicImage};
 
 /// The first levels with a property that old logs, snapshots or log directories may lack.
 const RECORDS_LOSSES: MetadataLevel = MetadataLevel(2);
@@ -54,12 +55,15 @@ impl MetadataImage {
         &self,
         level: MetadataLevel,
     ) -> impl Iterator<Item = (&ConfigResource, &str)> {
-        let is_due =
-            level >= HAS_MIGRATED_SETTINGS && self.metadata_level() < HAS_MIGRATED_SETTINGS;
+        let is_due = self.migrates_settings_at(level);
         self.configs().take_while(move |_| is_due).flat_map(|(resource, stored)| {
             let ignored = stored.iter().filter(move |(key, text)| was_ignored(resource, key, text));
             ignored.map(move |(key, _)| (resource, key.as_str()))
         })
+    }
+
+    fn migrates_settings_at(&self, level: MetadataLevel) -> bool {
+        level >= HAS_MIGRATED_SETTINGS && self.metadata_level() < HAS_MIGRATED_SETTINGS
     }
 }
 
@@ -117,7 +121,26 @@ pub(super) fn finalize(image: &MetadataImage, level: MetadataLevel) -> Vec<Metad
             value: None,
         })
     });
-    std::iter::once(level.record()).chain(removals).collect()
+    let topics = image.topics().filter(|_| image.migrates_settings_at(level));
+    let pinned = topics.filter(|it| has_copied_default_retention(image, it)).map(|topic| {
+        MetadataRecord::Config(ConfigRecord {
+            resource_type: ResourceType::Topic.code(),
+            resource_name: topic.name.to_string(),
+            name: MAX_EXPIRED_BYTES.to_owned(),
+            value: Some("-2".to_owned()),
+        })
+    });
+    std::iter::once(level.record()).chain(removals).chain(pinned).collect()
+}
+
+/// Whether a mirror up to 0.4.0 has probably given a topic its source's default retention. That
+/// looks like a limit that somebody has set, and so would delete waiting jobs. A running mirror
+/// mends it by itself, but not after a promotion, or while its source is away.
+fn has_copied_default_retention(image: &MetadataImage, topic: &TopicImage) -> bool {
+    let own = image.topic_config(&topic.name);
+    image.was_mirrored(topic.id)
+        && own.get("retention.ms").and_then(|it| it.parse().ok()) == Some(DEFAULT_RETENTION_MS)
+        && !own.contains_key(MAX_EXPIRED_BYTES)
 }
 
 /// Whether a release up to 0.3.0 has stored a setting that none has ever applied: one for a broker

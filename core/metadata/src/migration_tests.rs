@@ -6,6 +6,7 @@ use uuid::Uuid;
 
 use super::*;
 use crate::assignment::validate_manual;
+use crate::mirror::{MirroredTopic, TopicState};
 use crate::testing::{ids, placed};
 use crate::{
     BrokerEndpoint, LogCondition, LossReport, METADATA_LEVEL_FEATURE, RegisterBrokerRecord,
@@ -143,4 +144,23 @@ fn a_power_loss_retires_the_producer_ids_if_the_coordinators_synced_too_little()
             assert_eq!(image.min_producer_id() > ProducerId(0), is_retired, "level {level}");
         }
     }
+}
+
+#[test]
+fn the_default_retention_that_a_mirror_has_copied_waits_for_queues_again() {
+    let gains_limit = |is_copy: bool, retention_ms: &str| {
+        let mut records = vec![MetadataRecord::Config(ConfigRecord {
+            resource_type: ResourceType::Topic.code(),
+            resource_name: "t".to_owned(),
+            name: "retention.ms".to_owned(),
+            value: Some(retention_ms.to_owned()),
+        })];
+        let state = TopicState::Promoted;
+        let copy = MirroredTopic { id: TOPIC, name: "t".into(), state, ..Default::default() };
+        records.extend(is_copy.then(|| MetadataRecord::from(copy)));
+        let image = upgraded(&start(&after(&old_cluster(9, "t", &[1]), &records), new_node(1)));
+        image.topic_config("t").contains_key(MAX_EXPIRED_BYTES)
+    };
+    assert!(gains_limit(true, "604800000"));
+    assert!(!gains_limit(true, "1209600000") && !gains_limit(false, "604800000"));
 }

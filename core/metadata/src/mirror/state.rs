@@ -198,6 +198,11 @@ impl MetadataImage {
         self.mirrors.topics.get(&id).filter(|topic| topic.state != TopicState::Promoted)
     }
 
+    /// Whether a mirror or a recovery has created a topic, also if it is promoted.
+    pub(crate) fn was_mirrored(&self, id: TopicId) -> bool {
+        self.mirrors.topics.contains_key(&id)
+    }
+
     /// The offset at which a partition was promoted, also after its mirror is deleted.
     #[must_use]
     pub fn mirrored_end(&self, id: TopicId, partition: i32) -> Option<Offset> {
