@@ -21,7 +21,7 @@ import java.util.Arrays;
  * tools that use argparse4j call.
  */
 public final class ExitRedirector extends URLClassLoader {
-    private static final ClassDesc EXIT = ClassDesc.of("org.apache.kafka.common.utils.Exit");
+    private static final ClassDesc EXIT = ClassDesc.of("org.apache.kafka.common.utils.internals.Exit");
 
     private static final CodeTransform REDIRECT = (code, element) -> {
         if (element instanceof InvokeInstruction call && isSystemExit(call.method())) {
