@@ -166,7 +166,8 @@ fn an_eligible_replica_outside_the_isr_may_lead() {
     // The leader loses power: the ELR member has the records that the leader had not flushed.
     let mut after_power_loss = after(&back, &restart_with(&back, 1, LogCondition::Incomplete));
     for (id, end) in [(BrokerId(1), 3), (BrokerId(2), 5)] {
-        let [request] = after_power_loss.report_requests(id).try_into().unwrap();
+        let request = after_power_loss.report_requests(id).remove(0);
+        assert_eq!(request.partition.partition, 0);
         let log = Some(LogExtent { end: Offset(end), ..LogExtent::default() });
         let records =
             recover_replicas(&after_power_loss, id, Uuid::nil(), &[LogReport { request, log }]);

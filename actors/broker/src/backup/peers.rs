@@ -68,8 +68,7 @@ impl Shared {
             return Err(Failure::transient(format_args!("it refused a request with {error}")));
         }
         let json = response.unknown_tagged_fields.get(&PeerRequest::TAG);
-        let json =
-            json.ok_or_else(|| Failure::permanent("its release has no backup: upgrade it"))?;
+        let json = json.ok_or_else(|| Failure::permanent("its response is empty"))?;
         serde_json::from_slice::<PeerResult>(json).map_err(Failure::transient)?
     }
 }

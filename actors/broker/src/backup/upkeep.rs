@@ -21,7 +21,7 @@ const MINUTE_MS: u64 = 60_000;
 /// Repacking that takes longer does not keep up with the checkpoints.
 const MAX_REPACKING_MS: u64 = 60 * MINUTE_MS;
 
-/// What the leaders upload again in a round. The default, from an earlier release, is nothing.
+/// What the leaders upload again in a round.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct Renewal {
     /// See [`lost_ranges`].

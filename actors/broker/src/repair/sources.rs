@@ -15,7 +15,7 @@ use ottla_wire::base::{BrokerId, Offset, TopicId, TopicPartition};
 use super::RepairHandles;
 
 /// The replica id of a repair's fetches. As in Kafka, it reads any replica up to its log end offset
-/// and reports no progress. Older releases take it for a consumer's.
+/// and reports no progress.
 pub(crate) const REPAIR_REPLICA_ID: i32 = -3;
 
 /// The first version of Fetch with a replica state.

@@ -8,7 +8,7 @@ use ottla_coordinator::transaction::{
     AddMode, Call, ClusterState, EndTransaction, InitProducer, ListFilter, Listing, Producer,
     Request, Response, TransactionVersion,
 };
-use ottla_metadata::{ApiError, ImageDelta, MetadataImage, TRANSACTION_STATE};
+use ottla_metadata::{ImageDelta, MetadataImage, TRANSACTION_STATE};
 use ottla_runtime::{ReplyPort, tell};
 use ottla_wire::base::{BrokerId, Bug, HashMap, ProducerId, TopicPartition};
 use parking_lot::Mutex;
@@ -17,7 +17,7 @@ use super::service::TransactionService;
 use super::writes::RemoteAdds;
 use super::{TransactionHost, markers, shares_syncs, sweeper};
 use crate::controller::ProducerIds;
-use crate::coordinator::{CoordinatorHost, Coordinators, coordinator_of};
+use crate::coordinator::{CoordinatorHost, Coordinators};
 use crate::partition::messages::SyncReplica;
 
 const V1_ADD: AddMode = AddMode::Add(TransactionVersion::V1);
@@ -108,17 +108,6 @@ impl TransactionsHandle {
             pending_markers: service.backlog.markers(),
             oldest_pending_marker: service.backlog.oldest(),
         }
-    }
-
-    /// Returns the coordinator of `id`, creating the transaction topic if necessary.
-    pub(crate) async fn find_coordinator(&self, id: &str) -> Result<BrokerId, ApiError> {
-        let host = &self.0.host;
-        let unavailable = |why| ApiError::new(ResponseError::CoordinatorNotAvailable, why);
-        if host.image.load().topic(TRANSACTION_STATE).is_none() {
-            host.controller.create_internal_topic(TRANSACTION_STATE).await?;
-        }
-        coordinator_of(&host.image.load(), TRANSACTION_STATE, id)
-            .ok_or_else(|| unavailable("the transaction coordinator is not available"))
     }
 
     /// Returns a producer id that has never been used.

@@ -20,7 +20,7 @@ pub(super) async fn check(admin: &Admin) -> Option<Section> {
             section.add(Severity::Note, "cluster", refusal.to_string(), "");
             return Some(section);
         }
-        // Kafka and earlier releases have no balancer, and other checks report the other errors.
+        // Kafka has no balancer, and other checks report the other errors.
         _ => return None,
     };
     let BalancerReport { mode, moving, moves, queued, obstacles } = report;

@@ -10,7 +10,7 @@ use crate::{Error, counted};
 
 /// Returns a section for each mirror.
 pub(super) async fn check(admin: &Admin) -> Vec<Section> {
-    // Kafka and earlier releases have no mirrors, and other checks report the missing right.
+    // Kafka has no mirrors, and other checks report the missing right.
     let expected = [ResponseError::UnsupportedVersion, ResponseError::ClusterAuthorizationFailed];
     match mirrors::list(admin).await {
         Ok(all) => mirrors::views(admin, all).await.into_iter().map(section_of).collect(),

@@ -11,7 +11,7 @@ use crate::{Error, recoveries};
 
 /// Returns a section for each recovery that has not finished.
 pub(super) async fn check(admin: &Admin) -> Vec<Section> {
-    // Kafka and earlier releases have no recoveries, and other checks report the missing right.
+    // Kafka has no recoveries, and other checks report the missing right.
     let expected = [ResponseError::UnsupportedVersion, ResponseError::ClusterAuthorizationFailed];
     match recoveries::list_masked(admin).await {
         Ok(all) => all.iter().map(section_of).collect(),

@@ -54,7 +54,7 @@ impl Hidden {
         Self::fetch(admin, Route::Any).await.unwrap_or_else(Self::unknown)
     }
 
-    /// `None` from Kafka and from earlier releases, which have no such report.
+    /// `None` from Kafka, which has no such report.
     pub(crate) async fn reported(admin: &Admin, route: Route) -> Result<Option<Self>, Error> {
         let request = HealthRequest::HiddenTopics;
         let unknown = [ResponseError::UnsupportedVersion, ResponseError::InvalidRequest];
