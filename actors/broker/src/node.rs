@@ -10,11 +10,8 @@ use kafka_protocol::error::ResponseError;
 use ottla_bridge::ConsumerOffsets;
 use ottla_config::Settings;
 use ottla_coordinator::group::{Caller, Request, Response};
-use ottla_coordinator::transaction::{
-    AddMode, EndTransaction, InitProducer, Producer, TransactionalId,
-};
 use ottla_log::storage::Disk;
-use ottla_metadata::{ApiError, MetadataImage};
+use ottla_metadata::MetadataImage;
 use ottla_remote::Bucket;
 use ottla_runtime::{Cores, MemoryBudget, Supervisor};
 use ottla_wire::base::BrokerId;
@@ -31,7 +28,6 @@ use crate::group::GroupsHandle;
 use crate::interbroker::BrokerClient;
 use crate::login::Logins;
 use crate::mirror::MirrorFetchers;
-use crate::partition::messages::AppendConditions;
 use crate::partition::{FetchSessionCache, Partitions};
 use crate::protocol::{Listener, RequestCounts, Server};
 use crate::repair::{RepairHandles, RepairStatus};
@@ -202,40 +198,6 @@ impl Node {
             (false, false) => Err(ResponseError::NotCoordinator),
             _ => Err(ResponseError::CoordinatorLoadInProgress),
         }
-    }
-
-    /// Returns the broker that coordinates the transactional id, creating the transaction topic if
-    /// necessary.
-    ///
-    /// # Errors
-    /// There is no coordinator yet, which is retriable, or the topic cannot be created.
-    pub async fn transaction_coordinator(&self, id: &str) -> Result<BrokerId, ApiError> {
-        self.transactions.find_coordinator(id).await
-    }
-
-    /// InitProducerId at a coordinator of this broker.
-    ///
-    /// # Errors
-    /// The error code of that request.
-    pub async fn init_transactional_producer(
-        &self,
-        init: InitProducer,
-    ) -> Result<Producer, ResponseError> {
-        self.transactions.init(init).await
-    }
-
-    /// The conditions under which a partition appends a transactional batch of this id.
-    #[must_use]
-    pub fn transaction_conditions(&self, id: TransactionalId, mode: AddMode) -> AppendConditions {
-        self.transactions.append_conditions(id, mode, Vec::new())
-    }
-
-    /// EndTxn at a coordinator of this broker; returns the producer of the next transaction.
-    ///
-    /// # Errors
-    /// The error code of that request.
-    pub async fn end_transaction(&self, end: EndTransaction) -> Result<Producer, ResponseError> {
-        self.transactions.end(end, None).await
     }
 
     /// How this process identifies itself to other nodes.

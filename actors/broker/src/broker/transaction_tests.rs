@@ -28,8 +28,8 @@ async fn start(dir: &TempDir, more: &[(&'static str, &'static str)]) -> Broker {
     ];
     let settings = Arc::new(Settings::with(pairs.into_iter().chain(more.iter().copied())).unwrap());
     let broker = Broker::start(settings, Arc::new(RealDisk)).await.unwrap();
-    broker.node().controller.auto_create(vec!["t".into()]).await.unwrap();
-    broker.node().transaction_coordinator("tx").await.unwrap();
+    let topics = vec!["t".into(), ottla_metadata::TRANSACTION_STATE.into()];
+    broker.node().controller.auto_create(topics).await.unwrap();
     broker
 }
 
@@ -48,7 +48,7 @@ async fn until<T>(what: &str, mut attempt: impl AsyncFnMut() -> Option<T>) -> T 
 
 async fn init(node: &Node, id: &str) -> Result<Producer, ResponseError> {
     let init = InitProducer { transactional_id: id.into(), timeout_ms: 600_000, current: None };
-    node.init_transactional_producer(init).await
+    node.transactions.init(init).await
 }
 
 async fn add(node: &Node, producer: Producer) -> Option<()> {
@@ -82,7 +82,8 @@ async fn markers_are_written_whichever_actor_fails() {
             let (transactional_id, version) = ("tx".into(), TransactionVersion::V2);
             let end = EndTransaction { transactional_id, producer, commit: true, version };
             producer =
-                until("a commit", async || node.end_transaction(end.clone()).await.ok()).await;
+                until("a commit", async || node.transactions.end(end.clone(), None).await.ok())
+                    .await;
             until("the marker", async || end_offset().filter(|end| *end > before)).await;
             until("the fault", async || (!fault::is_armed(name)).then_some(())).await;
         }

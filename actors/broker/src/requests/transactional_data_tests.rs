@@ -16,12 +16,11 @@ use crate::partition::testing::{idempotent, until};
 const ID: &str = "id";
 
 async fn init(node: &Node) -> Producer {
+    node.controller.auto_create(vec![ottla_metadata::TRANSACTION_STATE.into()]).await.unwrap();
     let mut producer = None;
     until(async || {
         let init = InitProducer { transactional_id: ID.into(), timeout_ms: 60_000, current: None };
-        if node.transaction_coordinator(ID).await.is_ok() {
-            producer = node.init_transactional_producer(init).await.ok();
-        }
+        producer = node.transactions.init(init).await.ok();
         producer.is_some()
     })
     .await;
@@ -31,7 +30,7 @@ async fn init(node: &Node) -> Producer {
 async fn end(node: &Node, producer: Producer, commit: bool) -> Producer {
     let (transactional_id, version) = (ID.into(), TransactionVersion::V2);
     let end = EndTransaction { transactional_id, producer, commit, version };
-    node.end_transaction(end).await.unwrap()
+    node.transactions.end(end, None).await.unwrap()
 }
 
 fn transactional(producer: Producer, sequence: i32) -> Bytes {
