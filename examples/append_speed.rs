@@ -1,6 +1,7 @@
 //! Benchmarks in-process appends: single records, and batches of 150 records of 100 bytes with 64
 //! in flight. Runs once with an engine on its own threads and once on the caller's arbiter. Then
-//! compares the CPU time per record of the engine's handles and its client, broker included.
+//! compares the CPU time per record of the engine's handles and its client, broker included: on
+//! one node, and in a cluster of three with the leader on the caller's node and on another.
 //! `cargo run --release --example append_speed`
 
 use std::collections::VecDeque;
@@ -8,6 +9,7 @@ use std::time::{Duration, Instant};
 
 use actix::{Actor, Context, Handler};
 use futures_util::{StreamExt, TryStreamExt, stream};
+use ottla::client::admin::NewTopic;
 use ottla::{Acks, Batch, Delivery, Engine, EngineBuilder, EngineError, Partition};
 use tokio::sync::watch;
 
@@ -21,6 +23,9 @@ const REST: Duration = Duration::from_millis(1);
 const BATCHES: usize = 200 * SCALE;
 const RECORDS: usize = 150;
 const IN_FLIGHT: usize = 64;
+/// How often each API has its turn in a cluster, and the calls in one turn.
+const TURNS: usize = 4;
+const CLUSTER_CALLS: usize = 25 * SCALE;
 
 fn batch(records: usize) -> Batch {
     std::iter::repeat_n([b'x'; 100], records).collect()
@@ -96,9 +101,13 @@ async fn cpu_seconds<E: Into<Box<dyn std::error::Error>>>(
     Ok((ticks()? - before) / 100.0)
 }
 
-/// Makes `calls` calls, with `IN_FLIGHT` at a time.
-async fn repeat<T, E>(calls: usize, call: impl AsyncFn() -> Result<T, E>) -> Result<(), E> {
-    let results = stream::iter(0..calls).map(|_| call()).buffer_unordered(IN_FLIGHT);
+/// Makes `calls` calls, with `in_flight` at a time.
+async fn repeat<T, E>(
+    calls: usize,
+    in_flight: usize,
+    call: impl AsyncFn() -> Result<T, E>,
+) -> Result<(), E> {
+    let results = stream::iter(0..calls).map(|_| call()).buffer_unordered(in_flight);
     results.try_for_each(|_| std::future::ready(Ok(()))).await
 }
 
@@ -134,8 +143,8 @@ async fn compare(per_call: usize, calls: usize) -> Result<(), Box<dyn std::error
         1 => typed.send((), value).await.map(drop),
         _ => typed.send_all(std::iter::repeat_n(((), value), per_call)).await,
     };
-    let appended = cpu_seconds(repeat(calls, append)).await?;
-    let sent = cpu_seconds(repeat(calls, send)).await?;
+    let appended = cpu_seconds(repeat(calls, IN_FLIGHT, append)).await?;
+    let sent = cpu_seconds(repeat(calls, IN_FLIGHT, send)).await?;
     report(&format!("write {per_call} per call"), appended, sent);
 
     let (counter, mut count) = watch::channel(0);
@@ -157,12 +166,44 @@ async fn compare(per_call: usize, calls: usize) -> Result<(), Box<dyn std::error
     Ok(())
 }
 
+/// Writes the same batches through both APIs by turns, from node 1 to a topic with these replicas.
+async fn compare_in_cluster(replicas: Vec<i32>) -> Result<(), Box<dyn std::error::Error>> {
+    println!("  replicas {replicas:?}:");
+    let cluster = Engine::ephemeral_cluster(3).start().await?;
+    let engine = cluster.engine(1).ok_or("node 1 is not running")?;
+    let topic = NewTopic { assignments: vec![replicas], ..NewTopic::new("log", -1) };
+    engine.client().admin().await?.create_topics(&[topic], false).await?.remove(0).1?;
+    let (handle, typed) = (engine.topic("log"), engine.client().topic::<(), bytes::Bytes>("log"));
+    for (per_call, in_flight) in [(1, 1), (1, IN_FLIGHT), (RECORDS, 1), (RECORDS, IN_FLIGHT)] {
+        let append = async || handle.append(batch(per_call)).await;
+        let records = || std::iter::repeat_n(((), &[b'x'; 100][..]), per_call);
+        let send = async || typed.send_all(records()).await;
+        let (mut handles, mut client) = (0.0, 0.0);
+        for _ in 0..TURNS {
+            handles += cpu_seconds(repeat(CLUSTER_CALLS, in_flight, append)).await?;
+            client += cpu_seconds(repeat(CLUSTER_CALLS, in_flight, send)).await?;
+        }
+        let [handles, client] =
+            [handles, client].map(|it| it * 1e6 / (TURNS * CLUSTER_CALLS) as f64);
+        println!(
+            "    {per_call} per call, {in_flight} in flight: handles {handles:.0} µs, client \
+             {client:.0} µs, ratio {:.2}",
+            client / handles
+        );
+    }
+    cluster.stop().await;
+    Ok(())
+}
+
 fn main() -> Result<(), Box<dyn std::error::Error>> {
     actix::System::new().block_on(async {
         measure("with threads of its own", Engine::ephemeral()).await?;
         measure("on the caller's arbiter", Engine::ephemeral().on_current_arbiter()).await?;
         println!("CPU per record of 100 bytes, acks=all, {IN_FLIGHT} calls in flight:");
         compare(1, 3_000 * SCALE).await?;
-        compare(RECORDS, 2 * BATCHES).await
+        compare(RECORDS, 2 * BATCHES).await?;
+        println!("CPU per call on node 1 of a cluster, acks=all, all three brokers included:");
+        compare_in_cluster(vec![1, 2, 3]).await?;
+        compare_in_cluster(vec![2, 3, 1]).await
     })
 }
