@@ -2,7 +2,7 @@
 //! that manages the group. The demo repartitions its input and keeps its counts in a store.
 //! One instance is a static member.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::io::Write;
 use std::ops::Range;
 use std::process::Stdio;
@@ -88,7 +88,7 @@ fn remove_static_member(client: &mut RawClient) {
 }
 
 /// Checks that the broker offers the newest version of each API that Java knows, and that the
-/// clients inside Kafka Streams, whose `log` this is, have sent no other.
+/// clients inside Kafka Streams, whose `log` this is, use it.
 fn assert_newest_versions(java: &Java, client: &mut RawClient, log: &str) {
     let mut program = java.program("Client");
     program.arg("unused:1").stdin(Stdio::piped()).stdout(Stdio::piped());
@@ -104,15 +104,18 @@ fn assert_newest_versions(java: &Java, client: &mut RawClient, log: &str) {
         let found = offered.iter().find(|it| it.api_key == key).map(|it| it.max_version);
         assert_eq!(found, (!is_lacking).then_some(version), "{name}");
     }
-    let mut sent = BTreeSet::new();
+    // A consumer falls back to an older version while it does not know a topic's id.
+    let mut sent = BTreeMap::new();
     for header in log.split("RequestHeader(apiKey=").skip(1) {
         let (name, rest) = header.split_once(", apiVersion=").unwrap();
-        assert!(rest.starts_with(&format!("{},", newest[name].1)), "{name} {rest:.2}");
-        sent.insert(name);
+        let version: i16 = rest.split_once(',').unwrap().0.parse().unwrap();
+        let highest = sent.entry(name).or_insert(version);
+        *highest = version.max(*highest);
     }
+    assert!(sent.iter().all(|(name, version)| newest[*name].1 == *version), "{sent:?}");
     let expected =
         ["API_VERSIONS", "FETCH", "PRODUCE", "STREAMS_GROUP_HEARTBEAT", "TXN_OFFSET_COMMIT"];
-    assert!(expected.iter().all(|name| sent.contains(name)), "{sent:?}");
+    assert!(expected.iter().all(|name| sent.contains_key(name)), "{sent:?}");
 }
 
 fn command(words: &str, bootstrap: &str) -> String {
