@@ -26,7 +26,7 @@ pub(crate) struct Step {
 /// The tool classes, by the names of Kafka's scripts.
 const CLASSES: &[(&str, &str)] = &[
     ("topics", "org.apache.kafka.tools.TopicCommand"),
-    ("configs", "kafka.admin.ConfigCommand"),
+    ("configs", "org.apache.kafka.tools.ConfigCommand"),
     ("console-producer", "org.apache.kafka.tools.ConsoleProducer"),
     ("console-consumer", "org.apache.kafka.tools.consumer.ConsoleConsumer"),
     ("consumer-groups", "org.apache.kafka.tools.consumer.group.ConsumerGroupCommand"),

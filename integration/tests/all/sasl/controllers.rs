@@ -30,7 +30,7 @@ fn class_of(tool: &str) -> &'static str {
     match tool {
         "acls" => "org.apache.kafka.tools.AclCommand",
         "cluster" => "org.apache.kafka.tools.ClusterTool",
-        "configs" => "kafka.admin.ConfigCommand",
+        "configs" => "org.apache.kafka.tools.ConfigCommand",
         "features" => "org.apache.kafka.tools.FeatureCommand",
         "metadata-quorum" => "org.apache.kafka.tools.MetadataQuorumCommand",
         "reassign-partitions" => "org.apache.kafka.tools.reassign.ReassignPartitionsCommand",

@@ -95,7 +95,9 @@ fn kafkas_tool_creates_a_user_that_logs_in() {
     let run = |mechanism: &str, user: &str, line: &str| {
         let client = home.client("client", &broker.bootstrap(), &login(mechanism, user, SECRET));
         let line = format!("{client} --entity-type users {line}");
-        home.execute(java.program("kafka.admin.ConfigCommand").args(line.split_whitespace()))
+        home.execute(
+            java.program("org.apache.kafka.tools.ConfigCommand").args(line.split_whitespace()),
+        )
     };
     let add = format!("--alter --add-config SCRAM-SHA-256=[password={SECRET}] --entity-name a=b,c");
     run("PLAIN", "admin", &add).unwrap();
