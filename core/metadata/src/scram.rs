@@ -166,10 +166,10 @@ pub(super) fn replace_scram(image: &MetadataImage, users: &[ScramChange]) -> Vec
 }
 
 /// The records that create the first users of a cluster. There are none if the cluster has had
-/// users before.
+/// users before, or has not formed yet: a new cluster is recognised by having no feature.
 #[must_use]
 pub fn bootstrap_scram(image: &MetadataImage, users: &[ScramChange]) -> Vec<MetadataRecord> {
-    if image.has_had_scram_users() {
+    if image.has_had_scram_users() || image.features().is_empty() {
         return Vec::new();
     }
     alter_scram(image, users).records
@@ -180,7 +180,8 @@ mod tests {
     use super::*;
     use crate::testing::FixedRng;
     use crate::{
-        KafkaCluster, MetadataImport, decode_records, encode_records, import_metadata, take_over,
+        KafkaCluster, MetadataImport, MetadataLevel, decode_records, encode_records,
+        import_metadata, take_over,
     };
 
     fn set(user: &str, mechanism: i8) -> ScramChange {
@@ -197,6 +198,10 @@ mod tests {
         image.apply(&decode_records(&encode_records(records)).unwrap()).unwrap().0
     }
 
+    fn formed() -> MetadataImage {
+        after(&MetadataImage::default(), &[MetadataLevel::FLOOR.record()])
+    }
+
     #[test]
     fn records_have_kafkas_layout() {
         let bytes = encode_records(&[set("a", 2), remove("a", 2)].map(MetadataRecord::Scram));
@@ -207,9 +212,8 @@ mod tests {
 
     #[test]
     fn a_removal_leaves_all_other_credentials_also_in_a_snapshot() {
-        let first =
-            bootstrap_scram(&MetadataImage::default(), &[set("a", 1), set("a", 2), set("b", 1)]);
-        let image = after(&MetadataImage::default(), &first);
+        let first = bootstrap_scram(&formed(), &[set("a", 1), set("a", 2), set("b", 1)]);
+        let image = after(&formed(), &first);
         let decision = alter_scram(&image, &[remove("a", 1), remove("b", 2)]);
         let codes: Vec<_> =
             decision.response.into_iter().map(|it| it.map_err(|e| e.code)).collect();
@@ -222,10 +226,10 @@ mod tests {
     }
 
     #[test]
-    fn the_bootstrap_never_restores_a_deleted_user() {
+    fn the_bootstrap_waits_for_the_cluster_and_never_restores_a_deleted_user() {
         let users = [set("a", 1)];
-        let image =
-            after(&MetadataImage::default(), &bootstrap_scram(&MetadataImage::default(), &users));
+        assert_eq!(bootstrap_scram(&MetadataImage::default(), &users), []);
+        let image = after(&formed(), &bootstrap_scram(&formed(), &users));
         assert!(image.scram_user("a").is_some());
         let image = after(&image, &alter_scram(&image, &[remove("a", 1)]).records);
         assert_eq!(image.scram_users().count(), 0);
@@ -238,8 +242,7 @@ mod tests {
     #[test]
     fn a_rebuild_restores_exactly_the_users_of_the_lost_log() {
         let file = [set("deleted", 1), set("kept", 1)];
-        let bootstrapped =
-            after(&MetadataImage::default(), &bootstrap_scram(&MetadataImage::default(), &file));
+        let bootstrapped = after(&formed(), &bootstrap_scram(&formed(), &file));
         let changes = [remove("deleted", 1), set("added", 2)];
         let lost = after(&bootstrapped, &alter_scram(&bootstrapped, &changes).records);
         let (broker, rng) = (1.into(), &mut FixedRng::default());
