@@ -24,6 +24,7 @@ use actix_rt::task::JoinHandle;
 use bytes::{Buf, Bytes, BytesMut};
 use futures_util::future::LocalBoxFuture;
 use kafka_protocol::error::ResponseError;
+use kafka_protocol::messages::api_versions_response::SupportedFeatureKey;
 use kafka_protocol::messages::{ApiVersionsRequest, RequestHeader};
 use kafka_protocol::protocol::{Encodable, Request, StrBytes};
 use ottla_runtime::timeout_with_grace;
@@ -96,6 +97,7 @@ pub struct Connection {
     versions: Versions,
     /// The tagged fields of the ApiVersions response that Kafka does not define.
     tagged_fields: BTreeMap<i32, Bytes>,
+    supported_features: Vec<SupportedFeatureKey>,
     /// The cluster's finalized `transaction.version` when the connection was opened.
     transaction_version: i16,
     correlation: Cell<i32>,
@@ -182,6 +184,7 @@ impl Connection {
             pending: Rc::default(),
             versions: Versions::new(),
             tagged_fields: BTreeMap::new(),
+            supported_features: Vec::new(),
             transaction_version: 0,
             correlation: Cell::new(0),
             session: None,
@@ -208,6 +211,7 @@ impl Connection {
         };
         ClientError::check(response.error_code)?;
         self.tagged_fields = response.unknown_tagged_fields;
+        self.supported_features = response.supported_features;
         let mut features = response.finalized_features.iter();
         let transactions = features.find(|it| it.name.as_str() == "transaction.version");
         self.transaction_version = transactions.map_or(0, |it| it.max_version_level);
@@ -219,6 +223,12 @@ impl Connection {
     #[doc(hidden)]
     pub fn tagged_field(&self, tag: i32) -> Option<&[u8]> {
         self.tagged_fields.get(&tag).map(|field| &field[..])
+    }
+
+    /// The highest level of a feature that the broker supports, if it knows the feature.
+    #[doc(hidden)]
+    pub fn max_feature_level(&self, name: &str) -> Option<i16> {
+        self.supported_features.iter().find(|it| &*it.name == name).map(|it| it.max_version)
     }
 
     pub(crate) fn transaction_version(&self) -> i16 {

@@ -13,6 +13,7 @@ use futures_util::future::LocalBoxFuture;
 use kafka_protocol::messages::{EnvelopeRequest, EnvelopeResponse};
 use ottla_client::{ByteStream, ClientError, Connection, Login, Transport};
 use ottla_cluster::timing::{CONNECT_MS, response_timeout_ms};
+use ottla_metadata::{METADATA_LEVEL_FEATURE, MetadataLevel};
 use ottla_runtime::{timeout, timeout_with_grace};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::time::Instant;
@@ -54,6 +55,12 @@ impl PeerConnection {
             received: Arc::clone(&counted.received),
             in_flight: Cell::new(0),
         })
+    }
+
+    /// Whether the other end cannot read the lowest metadata level at which this version runs.
+    pub(super) fn is_below_floor(&self) -> bool {
+        let level = self.connection.max_feature_level(METADATA_LEVEL_FEATURE);
+        level.is_some_and(|level| level < MetadataLevel::FLOOR.0)
     }
 
     /// Sends a request. A timeout closes the connection.

@@ -265,6 +265,10 @@ pub(super) async fn open(
 ) -> Result<Verified, ConnectError> {
     let own = &handles.identity;
     let connection = PeerConnection::open(&*handles.transport, &address).await?;
+    // Elected by such a node, this one would raise the metadata level beyond what the voter reads.
+    if connection.is_below_floor() {
+        return Err(ConnectError::WrongNode("it runs a version before 0.4.0".to_owned()));
+    }
     // The handshake goes to a wrong node too, so that it can log the mistake.
     let code = connection.call(&own.handshake()).await?.error_code;
     let trouble = match (ResponseError::try_from_code(code), &connection.peer) {
