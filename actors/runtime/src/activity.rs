@@ -1,7 +1,7 @@
 //! What one supervised actor is doing, for the console's actor tree.
 //!
 //! actix does not reveal the length of a mailbox, and counting messages would slow every send. A
-//! probe measures the wait instead: it wakes the actor, whose next poll drains the mailbox.
+//! probe measures the wait instead: it wakes the actor, whose next poll handles up to 256 messages.
 
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicBool, AtomicU64};
