@@ -17,8 +17,10 @@ use hyper::body::{Body, Frame, SizeHint};
 use hyper::{Method, Request, Response, StatusCode, Uri};
 use hyper_util::client::proxy::matcher::Matcher;
 use ottla_tls::{ConfigError, Connector, HandshakeError, TlsSettings};
+use parking_lot::Mutex;
 use reqwest::redirect::{Attempt, Policy};
 use reqwest::{Client, ClientBuilder};
+use tokio::time::Instant;
 use url::{Host, Url};
 
 use crate::BoxError;
@@ -62,6 +64,7 @@ pub struct HttpClient {
     server: Url,
     /// The server's proxy, without its login.
     proxy: Option<Uri>,
+    last_response: Mutex<Option<Instant>>,
 }
 
 impl HttpClient {
@@ -117,6 +120,9 @@ impl HttpClient {
                 }
             }),
         };
+        // By default, a server that leaves a request unread for 30 s would lose the connection.
+        #[cfg(target_os = "linux")]
+        let builder = builder.tcp_user_timeout(None);
         let client = builder
             .tls_backend_preconfigured(connector?.config())
             .redirect(policy)
@@ -128,7 +134,7 @@ impl HttpClient {
             .pool_idle_timeout(MAX_IDLE_TIME)
             .build()
             .map_err(|error| SecurityError::new("HTTP client", cause(error)))?;
-        Ok(Self { client, server: url.clone(), proxy })
+        Ok(Self { client, server: url.clone(), proxy, last_response: Mutex::new(None) })
     }
 
     /// The server's `host:port`, for messages.
@@ -141,6 +147,10 @@ impl HttpClient {
     pub fn proxy_advice(&self) -> Option<String> {
         let (proxy, host) = (self.proxy.as_ref()?.authority()?, self.server.host_str()?);
         let host = host.trim_matches(['[', ']']);
+        // The login was cut at its first `@`, so the rest of it is in front of the host.
+        if proxy.as_str().contains('@') {
+            return Some("the proxy's login contains an @: write it as %40".to_owned());
+        }
         Some(format!("requests go through the proxy {proxy}: to bypass it, add {host} to NO_PROXY"))
     }
 
@@ -169,12 +179,27 @@ impl HttpClient {
             if parts.is_empty() && head.method != Method::GET {
                 parts.push(Bytes::new());
             }
-            let mut request = self.client.request(head.method, url).headers(head.headers);
-            if !parts.is_empty() {
-                let body = RequestBody { parts: parts.into(), progress: progress.clone() };
-                request = request.body(reqwest::Body::wrap(body));
-            }
-            let response = request.send().await.map_err(|it| self.with_proxy_advice(cause(it)))?;
+            let attempt = || {
+                let request = self.client.request(head.method.clone(), url.clone());
+                let mut request = request.headers(head.headers.clone());
+                if !parts.is_empty() {
+                    let body =
+                        RequestBody { parts: parts.clone().into(), progress: progress.clone() };
+                    request = request.body(reqwest::Body::wrap(body));
+                }
+                request.send()
+            };
+            let is_pooled =
+                self.last_response.lock().is_some_and(|it| it.elapsed() < MAX_IDLE_TIME);
+            let response = match attempt().await {
+                // A server may close an idle connection just as the request is written to it.
+                Err(error) if is_pooled && error.is_request() && !error.is_connect() => {
+                    attempt().await
+                }
+                result => result,
+            };
+            let response = response.map_err(|it| self.with_proxy_advice(cause(it)))?;
+            *self.last_response.lock() = Some(Instant::now());
             if self.proxy.is_some()
                 && response.status() == StatusCode::PROXY_AUTHENTICATION_REQUIRED
             {

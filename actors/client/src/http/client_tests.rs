@@ -19,7 +19,7 @@ use crate::BoxError;
 
 const OK: &str = "HTTP/1.1 200 OK\r\ncontent-length: 2\r\n\r\nok";
 
-/// Accepts one connection, answers its requests in turn, and closes it.
+/// Answers requests in turn. An empty response closes the connection, and so does the last one.
 struct Server {
     address: SocketAddr,
     heads: Arc<Mutex<Vec<String>>>,
@@ -33,7 +33,6 @@ impl Server {
         let heads = Arc::clone(&server.heads);
         tokio::task::spawn_local(async move {
             let (mut stream, _) = listener.accept().await?;
-            drop(listener);
             for response in responses {
                 let mut head = String::new();
                 while !head.ends_with("\r\n\r\n") {
@@ -41,7 +40,12 @@ impl Server {
                 }
                 heads.lock().push(head);
                 stream.write_all(response.as_bytes()).await?;
+                if response.is_empty() {
+                    drop(stream);
+                    (stream, _) = listener.accept().await?;
+                }
             }
+            drop(listener);
             // Closing with unread input would reset the connection.
             stream.shutdown().await?;
             stream.read_to_end(&mut Vec::new()).await
@@ -104,6 +108,25 @@ fn a_missing_truncated_or_oversized_response_fails_without_its_url() {
             assert!(!error.to_string().contains("secret"), "{error}");
         }
     });
+}
+
+#[test]
+fn a_request_is_repeated_if_the_server_closes_an_idle_connection() {
+    run(async {
+        let client = Server::start(&[OK, "", OK]).await.client();
+        for _ in 0..2 {
+            assert_eq!(call(&client, "POST").await.unwrap(), b"ok");
+        }
+    });
+}
+
+#[test]
+fn a_proxy_login_that_is_not_encoded_stays_out_of_the_advice() {
+    let (proxy, url) = ("http://corp.test:secret@proxy.test".parse().ok(), "http://s.test");
+    let url = web_url(url).unwrap();
+    let client = HttpClient::build(Client::builder(), proxy, &url, &[], Redirects::Returned);
+    let advice = client.unwrap().proxy_advice().unwrap();
+    assert_eq!(advice, "the proxy's login contains an @: write it as %40");
 }
 
 #[test]
