@@ -115,7 +115,10 @@ pub fn duration_ms(text: &str) -> Result<i64, String> {
         let duration = span.to_duration(SpanRelativeTo::days_are_24_hours()).ok()?;
         i64::try_from(duration.as_millis()).ok()
     };
+    // jiff allows a fraction only up to hours.
+    let days = || parse(&format!("{}h", text.trim().strip_suffix('d')?))?.checked_mul(24);
     parse(text.trim())
+        .or_else(|| days().filter(|_| text.matches(char::is_alphabetic).count() == 1))
         .ok_or_else(|| format!("'{text}' is not a duration: write 500ms, 45s, 30m, 2h or 7d"))
 }
 

@@ -62,7 +62,7 @@ fn a_zone_is_applied_or_refused() {
 
 #[test]
 fn durations_add_up() {
-    for text in ["90m", "1.5h", "1h30m", "1 h 30 min", "5400000ms", "PT1H30M"] {
+    for text in ["90m", "1.5h", "0.0625d", "1h30m", "1 h 30 min", "5400000ms", "PT1H30M"] {
         assert_eq!(duration_ms(text), Ok(90 * MINUTE), "{text}");
     }
     for wrong in
