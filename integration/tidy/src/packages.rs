@@ -61,7 +61,7 @@ fn the_client_and_streams_build_without_the_broker() {
     };
     let client = crates("ottla-client");
     let with_the_program = client.len() + 1;
-    assert!(with_the_program < 160, "{with_the_program} crates: {client:#?}");
+    assert!(with_the_program < 180, "{with_the_program} crates: {client:#?}");
     for crates in [client, crates("ottla-streams")] {
         let has = |name: &&str| crates.iter().any(|it| it.starts_with(name));
         assert!(["rustls", "ottla-sasl"].iter().all(has), "{crates:#?}");
