@@ -3,6 +3,7 @@
 use std::path::Path;
 use std::time::Duration;
 
+use ottla_integration::cluster::free_ports;
 use ottla_integration::{ChildProcess, OttlaCluster, OttlaOptions, OttlaProcess, wait_for};
 use ottla_metadata::MetadataLevel;
 
@@ -20,14 +21,14 @@ pub(super) enum Start {
 
 impl Start {
     pub(super) fn broker(self, options: OttlaOptions, data: &Path) -> OttlaProcess {
-        let options = options.data_dir(data);
+        let options = with_sasl_listener(options.data_dir(data));
         self.kill_repeatedly(std::slice::from_ref(&options), data);
         options.start()
     }
 
     /// Starts the nodes whose data is in `node-1` to `node-3` of `dir`.
     pub(super) fn cluster(self, options: &OttlaOptions, dir: &Path) -> OttlaCluster {
-        let nodes = voters(options, dir);
+        let nodes = Vec::from_iter(voters(options, dir).into_iter().map(with_sasl_listener));
         self.kill_repeatedly(&nodes, &dir.join("node-1"));
         OttlaCluster::start_voters(&nodes)
     }
@@ -54,6 +55,16 @@ impl Start {
             }
         }
     }
+}
+
+/// Adds a listener if the options name SASL mechanisms.
+fn with_sasl_listener(node: OttlaOptions) -> OttlaOptions {
+    if node.get("sasl.enabled.mechanisms").is_none() {
+        return node;
+    }
+    let listener = |protocol: &str| format!("{protocol}://127.0.0.1:{}", free_ports(1)[0]);
+    let others = node.get("listeners").map_or_else(|| listener("PLAINTEXT"), str::to_owned);
+    node.set("listeners", format!("{others},{}", listener("SASL_PLAINTEXT")))
 }
 
 /// The options of the three voters whose data is in `dir`.

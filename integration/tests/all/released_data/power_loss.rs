@@ -4,6 +4,7 @@
 use std::path::Path;
 
 use ottla_integration::OttlaCluster;
+use ottla_wire::record::BatchIter;
 
 use super::{Start, numbers, unpack, with_acls};
 use crate::cluster_faults::{command_output, wait_for_line};
@@ -32,13 +33,25 @@ fn logs_that_lost_different_pages_are_merged() {
     numbers(cluster.node(1), "packed", 200);
 }
 
+/// Removes the coordinator's last record, as if the node had been killed before the marker.
+fn lose_completion(data: &Path) {
+    let path = data.join("__transaction_state-1/00000000000000000000.log");
+    let bytes = std::fs::read(&path).expect("a segment");
+    let last = BatchIter::new(&bytes).flatten().last().expect("a batch").position;
+    std::fs::write(&path, &bytes[..last]).expect("written");
+}
+
 #[test]
 #[ignore = "full"]
 fn a_commit_whose_marker_all_nodes_lost_waits_for_the_operator() {
     for (choice, committed) in [("commit", 10), ("recorded", 10), ("abort", 9)] {
         let dir = unpack("format-3.tar.gz");
-        let mut cluster =
-            start_after_loss(dir.path(), |_, data| cut_last_batch(data, "transacted"));
+        let mut cluster = start_after_loss(dir.path(), |_, data| {
+            cut_last_batch(data, "transacted");
+            if choice == "recorded" {
+                lose_completion(data);
+            }
+        });
         let bootstrap = cluster.bootstrap();
         let advice = advised_resolution(|| (1..=3).map(|id| cluster.node(id).log()).collect());
         wait_for_line(&advice, || command_output("doctor", &bootstrap));

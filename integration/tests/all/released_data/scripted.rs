@@ -29,6 +29,7 @@ use serde_json::Value;
 
 use super::{Start, assert_intact, numbers, tool, unpack};
 use crate::cli::ottla;
+use crate::cluster::stall_tolerant;
 use crate::cluster_faults::wait_for_line;
 use crate::connectors::rig::consume;
 use crate::postgres::database::Database;
@@ -155,6 +156,8 @@ fn assert_opens(format: u32, layout: &str, state: &str, start: Start) {
     assert!(loaded.status.success(), "{loaded:?}");
     let hook = format!("http://127.0.0.1:{}", free_ports(1)[0]);
     let options = options(&dir).with_http().env("PGPORT", db.port).env("HOOK_URL", hook);
+    // HTTP takes the users of a SASL listener.
+    let options = stall_tolerant(options).set("sasl.enabled.mechanisms", "SCRAM-SHA-512");
     let check = |node: &OttlaProcess| {
         assert_records(node);
         assert_stream(node, &dir);
