@@ -97,8 +97,24 @@ pub enum EngineError {
         partition: TopicPartition,
         /// The first offset that was not read.
         from: Offset,
-        /// The offset from which the partition still has all records.
+        /// The partition's log start offset.
         log_start: Offset,
+    },
+    /// The cleaner has dropped finished jobs of a queue ahead of a subscription, member or stream.
+    /// The jobs that still wait among them remain.
+    #[non_exhaustive]
+    #[error(
+        "finished jobs of {partition} between offsets {from} and {end} were dropped before they \
+         were read, but those that still wait remain; to continue with them, resume at offset \
+         {from} with `Topic::accept_dropped_jobs`, or pass that offset to `Group::reset`"
+    )]
+    JobsDropped {
+        /// The partition.
+        partition: TopicPartition,
+        /// The first offset that was not read.
+        from: Offset,
+        /// The offset after the last dropped job. Resuming there would skip the jobs that wait.
+        end: Offset,
     },
     /// A transaction may or may not be committed. Once a new producer with the same id has started,
     /// the log and the committed offsets show which.
@@ -123,7 +139,9 @@ impl EngineError {
             | Self::Refused { code, .. }
             | Self::CommitUnknown { code } => *code,
             Self::OffsetMismatch { .. } => ResponseError::InvalidRecord,
-            Self::RecordsDeleted { .. } => ResponseError::OffsetOutOfRange,
+            Self::RecordsDeleted { .. } | Self::JobsDropped { .. } => {
+                ResponseError::OffsetOutOfRange
+            }
             Self::ClockNotHeld => ResponseError::InvalidRequest,
             Self::Unreadable(error) => error.response_error(),
             Self::Disk(_) => ResponseError::KafkaStorageError,

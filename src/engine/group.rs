@@ -100,6 +100,23 @@ impl Group {
         results.into_iter().try_for_each(|(_, result)| result.map_err(EngineError::refused))
     }
 
+    /// Like [`commit`](Self::commit), and lets the group's members pass over the jobs that were
+    /// [dropped](EngineError::JobsDropped) so far, as `ottla groups --reset-offsets` does. They get
+    /// those that still wait.
+    ///
+    /// # Errors
+    /// Fails like [`Self::commit`].
+    pub async fn reset(
+        &self,
+        topic: &str,
+        offsets: &BTreeMap<i32, Offset>,
+    ) -> Result<(), EngineError> {
+        let offsets = by_partition(&self.shared, topic, offsets)?;
+        let reset = |it: Admin| async move { it.reset_group_offsets(&self.id, &offsets).await };
+        let results = self.shared.at_coordinator(reset).await?;
+        results.into_iter().try_for_each(|(_, result)| result.map_err(EngineError::refused))
+    }
+
     /// Returns the group's committed offsets for a topic. Partitions without one are omitted. If an
     /// open transaction has offsets for the topic, waits for its outcome.
     ///

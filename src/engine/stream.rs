@@ -12,7 +12,8 @@ impl Partition {
     /// [`Group::commit`](super::Group::commit) when you choose.
     ///
     /// Offset 0 stands for the earliest record. The stream ends after a permanent error: its next
-    /// records or the topic were deleted, or the engine stopped.
+    /// records or the topic were deleted, [jobs were dropped](EngineError::JobsDropped) ahead of
+    /// it, or the engine stopped.
     ///
     /// ```
     /// # use ottla::{Batch, Engine, Offset};
@@ -47,6 +48,9 @@ impl Partition {
             let partition = topic.pinned().partition(index);
             let Start { offset, accepted_end } = match from {
                 Offset::ZERO => await_earliest(&partition).await?,
+                offset if topic.accepts_dropped_jobs => {
+                    Start { offset, ..await_earliest(&partition).await? }
+                }
                 offset => Start { offset, accepted_end: Offset::ZERO },
             };
             Ok::<_, EngineError>(stream::try_unfold((partition, offset, accepted_end), read))

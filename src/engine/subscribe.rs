@@ -113,7 +113,8 @@ pub enum StartAt {
     /// Start with the next record appended.
     Latest,
     /// Start at these offsets, by partition. Partitions not listed start at the earliest record. An
-    /// offset that was deleted ends the subscription with [`EngineError::RecordsDeleted`].
+    /// offset that was deleted ends the subscription with [`EngineError::RecordsDeleted`]. For a
+    /// queue's topic, see [`Topic::accept_dropped_jobs`].
     Offsets(BTreeMap<i32, Offset>),
 }
 
@@ -226,13 +227,17 @@ impl Topic {
         let (mut begin, mut accepted_ends) = (BTreeMap::new(), BTreeMap::new());
         for index in 0..self.partition_count()? {
             let partition = self.partition(index);
-            let offset = match &from {
-                StartAt::Latest => partition.latest().await?,
-                StartAt::Offsets(offsets) if let Some(offset) = offsets.get(&index) => *offset,
-                StartAt::Earliest | StartAt::Offsets(_) => {
+            let given = match &from {
+                StartAt::Earliest => None,
+                StartAt::Latest => Some(partition.latest().await?),
+                StartAt::Offsets(offsets) => offsets.get(&index).copied(),
+            };
+            let offset = match given {
+                Some(offset) if !self.accepts_dropped_jobs => offset,
+                _ => {
                     let start = partition.earliest().await?;
                     accepted_ends.insert(index, partition.dropped_end().await?);
-                    start
+                    given.unwrap_or(start)
                 }
             };
             begin.insert(index, offset);
@@ -288,7 +293,7 @@ struct Pump {
     /// of a `Recipient` raises the capacity of the actor's mailbox.
     subscriber: Arc<Recipient<Delivery>>,
     positions: Positions,
-    /// The dropped ends of the partitions that started at their earliest record.
+    /// The dropped ends of the partitions that accepted them at their start.
     accepted_ends: BTreeMap<i32, Offset>,
 }
 
@@ -439,11 +444,11 @@ pub(super) async fn long_poll(
         let read = partition.read_with(from, ReadOptions::wait(LONG_POLL)).await;
         let skips = |read: &Read| read.next_offset.0.abs_diff(from.0) > read.records.len() as u64;
         if read.as_ref().is_ok_and(skips)
-            && let log_start = partition.dropped_end().await?
-            && from.max(accepted_end) < log_start
+            && let end = partition.dropped_end().await?
+            && from.max(accepted_end) < end
         {
             let partition = partition.topic().at(partition.index());
-            return Err(EngineError::RecordsDeleted { partition, from, log_start });
+            return Err(EngineError::JobsDropped { partition, from, end });
         }
         if !partition.topic().is_deleted() {
             return read;

@@ -48,6 +48,7 @@ pub struct Topic {
     acks: Acks,
     timeout_ms: u32,
     pub(super) isolation: IsolationLevel,
+    pub(super) accepts_dropped_jobs: bool,
 }
 
 struct Inner {
@@ -115,6 +116,7 @@ impl Topic {
             acks: Acks::default(),
             timeout_ms: TIMEOUT_MS,
             isolation: IsolationLevel::ReadCommitted,
+            accepts_dropped_jobs: false,
         }
     }
 
@@ -146,6 +148,15 @@ impl Topic {
     #[must_use]
     pub fn isolation(mut self, isolation: IsolationLevel) -> Self {
         self.isolation = isolation;
+        self
+    }
+
+    /// Lets a subscription or stream of this handle that starts at an offset pass over the jobs
+    /// that were dropped before it started. It gets those that still wait. Jobs that are dropped
+    /// ahead of it later still end it with [`EngineError::JobsDropped`].
+    #[must_use]
+    pub fn accept_dropped_jobs(mut self) -> Self {
+        self.accepts_dropped_jobs = true;
         self
     }
 

@@ -201,9 +201,9 @@ async fn check_engine_readers(engine: &Engine) -> HandlerResult {
     let is_gap = |end| {
         matches!(
             end,
-            SubscriptionEnd::Failed(EngineError::RecordsDeleted {
+            SubscriptionEnd::Failed(EngineError::JobsDropped {
                 from: Offset(1),
-                log_start: Offset(5),
+                end: Offset(5),
                 ..
             })
         )
@@ -213,10 +213,20 @@ async fn check_engine_readers(engine: &Engine) -> HandlerResult {
     let member = engine.group("members").join(&["jobs"], subscriber.clone()).await?;
     assert!(is_gap(member.ended().await));
     assert!(is_gap(
-        topic.subscribe(subscriber.clone(), StartAt::Offsets(behind)).await?.ended().await
+        topic.subscribe(subscriber.clone(), StartAt::Offsets(behind.clone())).await?.ended().await
     ));
     let error = topic.partition(0).stream(Offset(1)).try_next().await.unwrap_err();
     assert!(is_gap(SubscriptionEnd::Failed(error)));
+
+    // Each goes on as the error says, and gets the job that still waits.
+    let accepting = topic.clone().accept_dropped_jobs();
+    let record = accepting.partition(0).stream(Offset(1)).try_next().await?;
+    assert_eq!(record.map(|it| it.offset), Some(Offset(3)));
+    engine.group("members").reset("jobs", &behind).await?;
+    let _member = engine.group("members").join(&["jobs"], subscriber.clone()).await?;
+    assert_eq!(offsets.recv().await, Some(Offset(3)));
+    let _subscription = accepting.subscribe(subscriber.clone(), StartAt::Offsets(behind)).await?;
+    assert_eq!(offsets.recv().await, Some(Offset(3)));
 
     let waiting = [Offset(0), Offset(3)];
     let streamed = topic.partition(0).stream(Offset(0)).map_ok(|it| it.offset).take(2);
