@@ -46,8 +46,10 @@ impl Handler<Append> for PartitionActor {
             (Writers::All, _) | (Writers::Markers, AppendOrigin::Coordinator) => {}
             (Writers::Mirror | Writers::Markers, _) => return msg.reply.send(Err(not_promoted())),
         }
+        // A redrive makes room: it releases dead letters, and the jobs that they name.
         if msg.origin != AppendOrigin::Coordinator
             && let Some(kept) = self.cell.waiting_jobs().filter(|kept| kept.is_full())
+            && !msg.conditions.verifier.as_ref().is_some_and(|it| it.is_redrive())
         {
             return msg.reply.send(Err(kept.refusal()));
         }

@@ -81,6 +81,11 @@ pub trait TransactionVerifier: Send + Sync {
         producer_epoch: ProducerEpoch,
         reply: ReplyPort<Result<(), ResponseError>>,
     );
+
+    /// Whether the transactional id is that of a redrive.
+    fn is_redrive(&self) -> bool {
+        false
+    }
 }
 
 /// Sent by a request handler to the partition actor: read records. Replies without waiting for new

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use kafka_protocol::error::ResponseError;
+use ottla_config::redrive_group;
 use ottla_coordinator::transaction::{
     AddMode, AddPartitions, Producer, TransactionVersion, TransactionalId,
 };
@@ -61,5 +62,9 @@ impl TransactionVerifier for Verifier {
         self.transactions.add_for_write(add, |mut results| {
             reply.send(results.pop().expect("each partition has a result"));
         });
+    }
+
+    fn is_redrive(&self) -> bool {
+        self.transactional_id.ends_with(&redrive_group(""))
     }
 }
