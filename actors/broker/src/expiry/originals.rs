@@ -30,8 +30,10 @@ use crate::partition::messages::Read;
 use crate::share_state::PersisterHost;
 
 const READ_BYTES: u32 = 1 << 20;
-/// The records that are read for a group in one round. With more, all of its jobs stay.
+/// The letters without a copy that are remembered for a group. With more, all of its jobs stay.
 const MAX_LETTERS: usize = 1_000_000;
+/// The same for the records of any kind that are read for a group in one round.
+const MAX_RECORDS: usize = 20_000_000;
 /// The timestamp with which ListOffsets asks for the log start offset.
 const EARLIEST: i64 = -2;
 
@@ -49,8 +51,24 @@ pub(super) struct Originals {
 struct Scan {
     /// The next offset in each partition of the dead-letter topic that was read to its end.
     positions: BTreeMap<i32, Offset>,
+    records: usize,
+    /// The group's own letters without a copy.
     letters: usize,
     named: BTreeMap<TopicPartition, BTreeSet<i64>>,
+}
+
+impl Scan {
+    fn add(&mut self, decoded: Decoded) {
+        self.records += decoded.records;
+        self.letters += decoded.named.len();
+        for (source, offset) in decoded.named {
+            self.named.entry(source).or_default().insert(offset);
+        }
+    }
+
+    fn is_cut_off(&self) -> bool {
+        self.letters > MAX_LETTERS || self.records > MAX_RECORDS
+    }
 }
 
 /// The result of one read.
@@ -63,7 +81,7 @@ enum Fetched {
 #[derive(Default)]
 struct Decoded {
     next: Option<Offset>,
-    letters: usize,
+    records: usize,
     named: Vec<(TopicPartition, i64)>,
 }
 
@@ -93,7 +111,7 @@ impl Originals {
             let next = self.read_to_end(host, at, from, &mut scan).await?;
             scan.positions.insert(at.partition, next);
         }
-        if scan.letters > MAX_LETTERS {
+        if scan.is_cut_off() {
             return Ok(Unfinished::starting_at(Offset::ZERO));
         }
         // A record that is gone already must not hold back the later ones.
@@ -113,7 +131,7 @@ impl Originals {
         mut from: Offset,
         scan: &mut Scan,
     ) -> Result<Offset, Failure> {
-        while scan.letters <= MAX_LETTERS {
+        while !scan.is_cut_off() {
             let state = host.image.load().partition(&at.topic, at.partition).map(|it| it.leader);
             let fetched = match state.ok_or(ClientError::NotKnown)? {
                 leader if leader == host.broker_id => read_locally(host, at, from).await?,
@@ -124,11 +142,8 @@ impl Originals {
                 Fetched::Letters { batches, high_watermark } if high_watermark > from => {
                     let group = Arc::clone(&self.group);
                     let decoded = blocking(move || decode(batches, &group)).await??;
-                    scan.letters += decoded.letters;
-                    for (source, offset) in decoded.named {
-                        scan.named.entry(source).or_default().insert(offset);
-                    }
                     let next = decoded.next.filter(|next| *next > from);
+                    scan.add(decoded);
                     next.ok_or_else(|| format!("{at} returns no records"))?
                 }
                 Fetched::OutOfRange { .. } | Fetched::Letters { .. } => break,
@@ -198,7 +213,7 @@ fn decode(batches: Option<LogSlice>, group: &str) -> Result<Decoded, Failure> {
         verify_crc(batch.bytes)?;
         for record in RecordIter::of_batch(&bytes, &batch, MAX_DECOMPRESSED_BYTES)? {
             decoded.named.extend(original_of(&record?, group));
-            decoded.letters += 1;
+            decoded.records += 1;
         }
         decoded.next = Some(batch.header.next_offset());
     }
@@ -216,4 +231,24 @@ fn original_of(letter: &Record, group: &str) -> Option<(TopicPartition, i64)> {
     }
     let source = TopicPartition::new(header("topic")?, header("partition")?.parse().ok()?);
     Some((source, header("offset")?.parse().ok()?))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_groups_own_letters_count_towards_the_million() {
+        let read = |records, named| Decoded { next: None, records, named };
+        let own = || vec![(TopicPartition::new("jobs", 0), 7)];
+        let mut scan = Scan { letters: MAX_LETTERS - 1, ..Scan::default() };
+        scan.add(read(2 * MAX_LETTERS, own()));
+        assert!(!scan.is_cut_off());
+        scan.add(read(1, own()));
+        assert!(scan.is_cut_off());
+
+        let mut scan = Scan::default();
+        scan.add(read(MAX_RECORDS + 1, Vec::new()));
+        assert!(scan.is_cut_off());
+    }
 }
