@@ -84,7 +84,7 @@ impl Partitions {
         self.cells.get(partition)?.waiting_jobs()
     }
 
-    /// Sets the size of the expired jobs that a tiered partition's queues have not finished.
+    /// Sets what counts against the limit of a tiered partition.
     pub(crate) fn set_tiered_jobs(&self, partition: &TopicPartition, bytes: u64) {
         if let Some(cell) = self.cells.get(partition) {
             cell.tiered_jobs_bytes.store(bytes, Ordering::Relaxed);

@@ -155,7 +155,7 @@ impl PartitionSpec {
         log.retention_ms = config.local_retention_ms;
         log.retention_bytes = config.local_retention_bytes;
         (log.copy_lag_ms, log.copy_lag_bytes) = (config.copy_lag_ms, config.copy_lag_bytes);
-        self.max_waiting_bytes = log.max_expired_bytes.take();
+        self.max_waiting_bytes = log.max_expired_bytes.take().or(self.max_waiting_bytes);
         log.restored_ms = None;
         // The brokers' default policy may have changed since the topic's settings were validated.
         log.compact = false;
@@ -257,7 +257,7 @@ pub(super) struct PartitionCell {
     pub(super) tail: Tail,
     pub(super) gate: Arc<WriteGate>,
     pub(super) tier: Arc<TierHandle>,
-    /// The size of the expired, unfinished jobs in both tiers, as of the tier manager's last round.
+    /// What counts against the limit in both tiers, as of the tier manager's last round.
     pub(super) tiered_jobs_bytes: AtomicU64,
     /// The leader epoch in which the actor accepts appends; -1 while it accepts none.
     pub(super) writable_epoch: AtomicI32,

@@ -7,7 +7,9 @@ use actix::prelude::*;
 use futures_util::future::join_all;
 use ottla_bucket::tiering::{Retention, Wait, Waiting, next_range, unfinished_bytes};
 use ottla_bucket::{LogKey, SavedLog};
-use ottla_config::{TieringConfig, delays_delivery, max_expired_bytes, topic_config};
+use ottla_config::{
+    TieringConfig, delays_delivery, max_expired_bytes, max_letter_bytes, topic_config,
+};
 use ottla_log::compaction::Unfinished;
 use ottla_log::partition::PartitionError;
 use ottla_log::storage::{LocalTier, age_limit};
@@ -168,6 +170,7 @@ async fn review_topic(
         false => Retention { ms: -1, bytes: -1 },
     };
     let waits_for_queues = max_expired_bytes(&settings, &overrides, &config).is_some();
+    let limits_whole_size = max_letter_bytes(&settings, &overrides, &config).is_some();
     let has_delays = delays_delivery(&overrides);
     let led = topic.partitions.iter().zip(0..).filter(|(it, _)| it.leader == handles.broker_id);
     let led: Vec<(i32, LeaderEpoch)> = led.map(|(it, index)| (index, it.leader_epoch)).collect();
@@ -217,7 +220,8 @@ async fn review_topic(
                         false => Some(Unfinished::starting_at(expired_end)),
                     };
                     if let Some(jobs) = &unfinished {
-                        let bytes = unfinished_bytes(ageless, &local, saved, jobs, expired_end);
+                        let end = if limits_whole_size { Offset(i64::MAX) } else { expired_end };
+                        let bytes = unfinished_bytes(ageless, &local, saved, jobs, end);
                         handles.partitions.set_tiered_jobs(&at, bytes);
                     }
                     let start = expired_end.min(unfinished.map_or(Offset::ZERO, |it| it.first()));
