@@ -1,12 +1,14 @@
 //! Finds the jobs and dead letters that a deletion of records would take from their queues.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use futures_util::future::join_all;
 use ottla_client::Admin;
 use ottla_client::admin::{OffsetSpec, ResourceKind};
-use ottla_config::{dead_letter_topic, delays_delivery, is_queue, redrive_group};
+use ottla_config::{
+    accepts_dead_letters, dead_letter_topic, delays_delivery, is_queue, redrive_group,
+};
 use ottla_wire::base::{Offset, TopicPartition};
 use tokio::time::timeout;
 
@@ -44,8 +46,19 @@ async fn find(admin: &Admin, before: &Offsets) -> Result<Vec<String>, Error> {
     let listed = timeout(LIST_TIMEOUT, admin.list_groups()).await;
     let mut groups =
         listed.map_err(|_| Error::Unavailable("a broker does not respond".into()))??;
+    let names = groups.iter().map(|it| it.group_id.to_string());
+    let redrives = Vec::from_iter(names.filter(|it| it.ends_with(&redrive_group(""))));
     groups.retain(|it| type_named(&it.group_type) == GroupType::Share);
-    if groups.is_empty() {
+    // The dead-letter topics that no share group has named so far.
+    let mut unclaimed = BTreeSet::new();
+    let topics = BTreeSet::from_iter(before.keys().map(|at| at.topic.to_string()));
+    for topic in topics {
+        let settings = own_settings(admin, ResourceKind::Topic, &topic).await;
+        if settings.is_ok_and(|it| accepts_dead_letters(&it)) {
+            unclaimed.insert(topic);
+        }
+    }
+    if groups.is_empty() && unclaimed.is_empty() {
         return Ok(Vec::new());
     }
     let starts = lag::offsets(admin, before.keys(), OffsetSpec::Earliest).await?;
@@ -64,20 +77,51 @@ async fn find(admin: &Admin, before: &Offsets) -> Result<Vec<String>, Error> {
         for found in join_all(each).await {
             match found {
                 Err(Error::Client(error)) if is_denial(&error) => {}
-                found => waiting.extend(found?),
+                found => {
+                    let (lost, letter_topic) = found?;
+                    waiting.extend(lost);
+                    unclaimed.retain(|it| Some(it) != letter_topic.as_ref());
+                }
             }
+        }
+    }
+    for topic in unclaimed {
+        let positions = redrive_positions(admin, &topic, &redrives).await;
+        let lowest = |at: &TopicPartition| positions.iter().map(|it| it.get(at).copied()).min();
+        let partitions = before.keys().filter(|at| *at.topic == *topic);
+        let letters: i64 = partitions.map(|at| deleted(at, lowest(at).flatten())).sum();
+        if let Ok(count @ 1..) = usize::try_from(letters) {
+            waiting.push(format!("up to {} in {topic}", counted(count, "dead letter")));
         }
     }
     Ok(waiting)
 }
 
-/// Describes what one share group would lose.
+/// The positions in a dead-letter topic that no share group names: those of the deleted groups
+/// whose settings still do, and, since a client writes letters without any setting, those of all
+/// `redrives` that have read it.
+async fn redrive_positions(admin: &Admin, topic: &str, redrives: &[String]) -> Vec<Offsets> {
+    let mut positions = Vec::new();
+    for redrive in redrives {
+        positions.push(admin.group_offsets(redrive).await.unwrap_or_default());
+    }
+    positions.retain(|it| it.keys().any(|at| &*at.topic == topic));
+    for group in admin.list_config_resources(ResourceKind::Group).await.unwrap_or_default() {
+        let settings = own_settings(admin, ResourceKind::Group, &group).await.unwrap_or_default();
+        if dead_letter_topic(&settings) == Some(topic) {
+            positions.push(admin.group_offsets(&redrive_group(&group)).await.unwrap_or_default());
+        }
+    }
+    positions
+}
+
+/// Describes what one share group would lose, and returns its dead-letter topic.
 async fn of_group(
     admin: &Admin,
     group: &str,
     before: &Offsets,
     deleted: &impl Fn(&TopicPartition, Option<Offset>) -> i64,
-) -> Result<Vec<String>, Error> {
+) -> Result<(Vec<String>, Option<String>), Error> {
     // A group whose settings are hidden counts as a queue.
     let settings = own_settings(admin, ResourceKind::Group, group).await.ok();
     let mut jobs = 0;
@@ -99,7 +143,7 @@ async fn of_group(
         let count = usize::try_from(count).ok().filter(|count| *count > 0)?;
         Some(format!("up to {} of the queue {group}", counted(count, what)))
     };
-    Ok(counts.filter_map(describe).collect())
+    Ok((counts.filter_map(describe).collect(), topic.map(str::to_owned)))
 }
 
 async fn has_delays(admin: &Admin, at: &TopicPartition) -> bool {

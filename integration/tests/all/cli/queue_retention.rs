@@ -1,5 +1,6 @@
 //! What queues keep beyond the retention, its limit, and jobs that are due much later.
 
+use std::path::Path;
 use std::time::Duration;
 
 use ottla_integration::raw::now_ms;
@@ -13,6 +14,10 @@ use crate::cluster_faults::{command_output, wait_for_line};
 const LIMIT: Duration = Duration::from_secs(60);
 const DAY_MS: i64 = 86_400_000;
 const WORK: &str = "console-share-consumer --topic jobs --group workers --timeout-ms 60000";
+const TIERED: &str = "--config remote.storage.enable=true --config local.retention.ms=1";
+/// A topic for the dead letters that a client writes itself.
+const OF_CLIENT: &str =
+    "--config retention.ms=-1 --config errors.deadletterqueue.group.enable=true";
 
 /// A broker that checks its retention at once and often, with the queue `jobs`.
 fn with_queue() -> Fixture {
@@ -120,20 +125,67 @@ fn fill_and_drain(fixture: &Fixture, size: u64) {
     assert!(text(&refused.stderr).contains("the queue is full"), "{refused:?}");
 
     assert_eq!(fixture.out(&format!("{WORK} --max-messages 1"), ""), "waiting\n");
-    wait_for("room", LIMIT, || fixture.run("produce jobs", "new\n").status.success().then_some(()));
+    wait_for_room(fixture, "jobs");
+}
+
+#[test]
+fn a_full_queue_takes_the_redrive_that_empties_it() {
+    let fixture = Fixture::with(brisk());
+    let no_copies = "--config errors.deadletterqueue.copy.record.enable=false";
+    fixture.out(&format!("queues create jobs --group workers {no_copies}"), "");
+    write_expired(&fixture, "jobs", &[("failed", None)]);
+    fixture.out(&format!("{WORK} --max-messages 1 --reject"), "");
+    wait_for("the letter", LIMIT, || {
+        fixture.out("redrive workers --dry-run", "").contains("1 record").then_some(())
+    });
+    fill(&fixture, "jobs");
+    assert!(fixture.out("redrive workers", "").contains("1 record"));
+    wait_for_room(&fixture, "jobs");
+}
+
+/// Lowers the limit of a topic to one byte, and waits until it refuses records.
+fn fill(fixture: &Fixture, topic: &str) {
+    let limit = "ottla.queue.max.expired.bytes=1";
+    fixture.out(&format!("configs --alter --topic {topic} --add-config {limit}"), "");
+    let finding = format!("refuses records for {topic}-0");
+    wait_for(&finding, LIMIT, || {
+        text(&fixture.run("doctor", "").stdout).contains(&finding).then_some(())
+    });
+}
+
+fn wait_for_room(fixture: &Fixture, topic: &str) {
+    let produce = format!("produce {topic}");
+    wait_for("room", LIMIT, || fixture.run(&produce, "new\n").status.success().then_some(()));
+}
+
+fn with_bucket(bucket: &Path) -> Fixture {
+    let options = brisk()
+        .set("ottla.remote.url", format!("file://{}", bucket.display()))
+        .set("remote.log.manager.task.interval.ms", 100);
+    Fixture::with(options)
+}
+
+#[test]
+#[ignore = "gate"]
+fn a_tiered_topic_of_letters_without_retention_is_limited_until_it_is_trimmed() {
+    let bucket = tempfile::tempdir().expect("a directory");
+    let fixture = with_bucket(bucket.path());
+    fixture.out(&format!("topics create failed {TIERED} {OF_CLIENT}"), "");
+    write_expired(&fixture, "failed", &[("letter", None)]);
+    let segment = fixture.broker.data_dir().join(format!("failed-0/{:020}.log", 0));
+    wait_for("the letter to leave the disk", LIMIT, || (!segment.exists()).then_some(()));
+    fill(&fixture, "failed");
+    fixture.out("trim failed --offset 1 --ignore waiting-jobs", "");
+    wait_for_room(&fixture, "failed");
 }
 
 #[test]
 #[ignore = "gate"]
 fn a_tiered_queue_keeps_its_expired_jobs_in_the_bucket_up_to_its_limit() {
     let bucket = tempfile::tempdir().expect("a directory");
-    let options = brisk()
-        .set("ottla.remote.url", format!("file://{}", bucket.path().display()))
-        .set("remote.log.manager.task.interval.ms", 100);
-    let fixture = Fixture::with(options);
-    let tiered = "--config remote.storage.enable=true --config local.retention.ms=1";
+    let fixture = with_bucket(bucket.path());
     for topic in ["jobs", "events"] {
-        fixture.out(&format!("topics create {topic} {tiered}"), "");
+        fixture.out(&format!("topics create {topic} {TIERED}"), "");
     }
     fixture.out("queues create jobs --group workers", "");
     write_expired(&fixture, "jobs", &[("waiting", None)]);
@@ -220,4 +272,19 @@ fn a_trim_names_the_jobs_and_dead_letters_that_wait() {
     assert_eq!(empty("?ignore=waiting-jobs"), 204);
     fixture.out("redrive workers", "");
     fixture.out("trim dlq.workers --offset 1", "");
+}
+
+#[test]
+fn a_trim_names_the_dead_letters_of_deleted_groups_and_of_clients() {
+    let fixture = with_queue();
+    fixture.out("share-groups --group workers --delete", "");
+    fixture.out(&format!("topics create failed {OF_CLIENT}"), "");
+    for (topic, group) in [("dlq.workers", "workers"), ("failed", "billing")] {
+        fixture.out(&format!("produce {topic}"), "letter\n");
+        let trim = format!("trim {topic} --offset 1");
+        let refusal = fixture.refused(&trim);
+        assert!(refusal.contains(&format!("1 dead letter in {topic}")), "{refusal}");
+        fixture.out(&format!("redrive {group} --from {topic} --source jobs"), "");
+        fixture.out(&trim, "");
+    }
 }
