@@ -138,7 +138,9 @@ fn a_cluster_is_upgraded_node_by_node_under_load() {
     if before < latest {
         let upgrade = format!("features upgrade --feature ottla.metadata.level={}", before + 1);
         let refused = command_output(&upgrade, &first);
-        assert!(refused.contains("not supported by node 2, 3"), "{refused}");
+        // The active controller decides, and may be of either release.
+        let reasons = ["not supported by node 2, 3", "this node supports levels"];
+        assert!(reasons.iter().any(|it| refused.contains(it)), "{refused}");
     }
 
     // Until the level rises a node can be rolled back, also to a snapshot with a shrunken ISR.
