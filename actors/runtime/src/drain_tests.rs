@@ -1,4 +1,5 @@
 //! An actor handles all its messages, however its last address goes.
+#![expect(clippy::disallowed_methods, reason = "the subject is actix's own mailbox")]
 
 use actix::{Addr, Handler, Message};
 use tokio::sync::oneshot;

@@ -165,7 +165,7 @@ async fn consume(
 
 #[track_caller]
 fn assert_gap(result: Result<Vec<String>, Error>) -> String {
-    let error = result.unwrap_err();
+    let error = result.expect_err("a gap");
     let Error::RecordsDeleted { gaps, .. } = &error else { panic!("{error}") };
     assert_eq!(gaps, &[(TopicPartition::new("jobs", 0), Offset(1)..Offset(5))]);
     error.to_string()
@@ -215,7 +215,7 @@ async fn check_engine_readers(engine: &Engine) -> HandlerResult {
     assert!(is_gap(
         topic.subscribe(subscriber.clone(), StartAt::Offsets(behind.clone())).await?.ended().await
     ));
-    let error = topic.partition(0).stream(Offset(1)).try_next().await.unwrap_err();
+    let error = topic.partition(0).stream(Offset(1)).try_next().await.expect_err("a gap");
     assert!(is_gap(SubscriptionEnd::Failed(error)));
 
     // Each goes on as the error says, and gets the job that still waits.

@@ -75,16 +75,17 @@ fn remove_static_member(client: &mut RawClient) {
         .with_group_ids(vec![text(GROUP).into()])
         .with_include_topology_description(true);
     let DescribedGroup { members, assignor_name, topology_description_status: status, .. } =
-        client.call(1, &request).unwrap().groups.remove(0);
+        client.call(1, &request).expect("a description").groups.remove(0);
     assert_eq!((assignor_name.as_deref(), status), (Some("sticky"), 1));
-    let member = members.iter().find(|it| it.instance_id.as_deref() == Some("static-1")).unwrap();
+    let member = members.iter().find(|it| it.instance_id.as_deref() == Some("static-1"));
+    let member = member.expect("the static member");
     assert!(member.member_epoch == -2 && !member.assignment.active_tasks.is_empty(), "{member:?}");
     let leave = StreamsGroupHeartbeatRequest::default()
         .with_group_id(text(GROUP).into())
         .with_member_id(member.member_id.clone())
         .with_instance_id(member.instance_id.clone())
         .with_member_epoch(-1);
-    assert_eq!(client.call(1, &leave).unwrap().error_code, 0);
+    assert_eq!(client.call(1, &leave).expect("a response").error_code, 0);
 }
 
 /// Checks that the broker offers the newest version of each API that Java knows, and that the
@@ -93,12 +94,14 @@ fn assert_newest_versions(java: &Java, client: &mut RawClient, log: &str) {
     let mut program = java.program("Client");
     program.arg("unused:1").stdin(Stdio::piped()).stdout(Stdio::piped());
     let mut program = program.spawn().expect("java runs");
-    program.stdin.take().unwrap().write_all(br#"{"do": "versions"}"#).unwrap();
-    let mut event: Value =
-        serde_json::from_slice(&program.wait_with_output().unwrap().stdout).unwrap();
+    let mut stdin = program.stdin.take().expect("a pipe");
+    stdin.write_all(br#"{"do": "versions"}"#).expect("java reads");
+    drop(stdin);
+    let output = program.wait_with_output().expect("java ends");
+    let mut event: Value = serde_json::from_slice(&output.stdout).expect("JSON");
     let newest: BTreeMap<String, (i16, i16)> =
-        serde_json::from_value(event["apis"].take()).unwrap();
-    let offered = client.call(0, &ApiVersionsRequest::default()).unwrap().api_keys;
+        serde_json::from_value(event["apis"].take()).expect("keys and versions");
+    let offered = client.call(0, &ApiVersionsRequest::default()).expect("a response").api_keys;
     for (name, &(key, version)) in &newest {
         let is_lacking = name.contains("DELEGATION_TOKEN") || name.contains("TELEMETRY");
         let found = offered.iter().find(|it| it.api_key == key).map(|it| it.max_version);
@@ -107,8 +110,8 @@ fn assert_newest_versions(java: &Java, client: &mut RawClient, log: &str) {
     // A consumer falls back to an older version while it does not know a topic's id.
     let mut sent = BTreeMap::new();
     for header in log.split("RequestHeader(apiKey=").skip(1) {
-        let (name, rest) = header.split_once(", apiVersion=").unwrap();
-        let version: i16 = rest.split_once(',').unwrap().0.parse().unwrap();
+        let (name, rest) = header.split_once(", apiVersion=").expect("a version");
+        let version: i16 = rest.split(',').next().and_then(|it| it.parse().ok()).expect("a number");
         let highest = sent.entry(name).or_insert(version);
         *highest = version.max(*highest);
     }

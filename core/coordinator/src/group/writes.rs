@@ -14,6 +14,7 @@ use crate::runtime::{MAX_WAITING, PartialWrite, Sequence, Transaction, Waiter, W
 
 /// The action to run once a write has been committed, or has failed.
 #[derive(Clone, Debug)]
+#[expect(clippy::large_enum_variant, reason = "nearly every write has a reply")]
 pub(super) enum Completion {
     /// No action: there is no waiter.
     Nothing,

@@ -276,7 +276,7 @@ struct Case<'a> {
 fn check_every_interruption(case: &Case<'_>) {
     let mut steps = case.producers.map(|producer| (producer, RECORD));
     for &(offset, marker) in case.markers {
-        steps[offset].1 = marker;
+        steps.get_mut(offset).expect("a marker within the log").1 = marker;
     }
     let known = case.known_commits.iter().map(|offset| 1_u32 << offset).sum();
     (0..25).for_each(|call| check_interrupted_merge(&steps, case.lost, known, call).unwrap());
