@@ -160,12 +160,12 @@ pub fn validate_group(settings: &Settings, overrides: &Overrides) -> Result<(), 
 
 fn bound_conflict(settings: &Settings, key: &str, text: &str) -> Option<String> {
     let number: i64 = text.trim().parse().ok()?;
-    let (how, limit) = match (bound(settings, key, "min"), bound(settings, key, "max")) {
-        (Some(min), _) if number < min.value => ("less", min),
-        (_, Some(max)) if number > max.value => ("more", max),
-        _ => return None,
-    };
-    Some(format!("{key} is {how} than the broker's {} allows ({})", limit.key, limit.value))
+    let (min, max) = (bound(settings, key, "min"), bound(settings, key, "max"));
+    let is_within = min.as_ref().is_none_or(|it| number >= it.value)
+        && max.as_ref().is_none_or(|it| number <= it.value);
+    let limits = min.iter().chain(&max).map(|it| format!("{}={}", it.key, it.value));
+    let limits = Vec::from_iter(limits).join(", ");
+    (!is_within).then(|| format!("{key} is outside the limits that the broker has: {limits}"))
 }
 
 /// Only an explicit heartbeat interval can conflict: otherwise the coordinator chooses one.

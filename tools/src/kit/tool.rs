@@ -13,7 +13,7 @@ use super::{
 };
 
 /// The Kafka release whose tools these commands imitate, printed by `--version`.
-pub(super) const KAFKA: &str = "4.3.0";
+pub(super) const KAFKA: &str = "4.4.0";
 
 /// A Kafka-compatible command.
 pub struct Tool {

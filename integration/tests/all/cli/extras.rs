@@ -37,7 +37,7 @@ fn a_link_acts_as_the_command_it_is_named_for() {
     assert!(made.status.success() && out(&made).contains("kafka-topics.sh: linked"), "{made:?}");
     for name in ["kafka-topics.sh", "kafka-topics"] {
         let version = Command::new(links.join(name)).arg("--version").output().expect("it runs");
-        assert_eq!(out(&version), "4.3.0\n");
+        assert_eq!(out(&version), "4.4.0\n");
         let bad = Command::new(links.join(name)).arg("--list").output().expect("it runs");
         assert_eq!(bad.status.code(), Some(1));
     }

@@ -79,7 +79,7 @@ fn nouns_list_and_take_verbs() {
         "topics --version=1",
         "consume --version jobs",
     ] {
-        assert_eq!(fixture.out(line, ""), "4.3.0\n", "{line}");
+        assert_eq!(fixture.out(line, ""), "4.4.0\n", "{line}");
     }
     fixture.refused("schemas delete s --version");
     assert!(fixture.refused("topics delete jobs --version 2").contains("unknown option"));

@@ -166,7 +166,7 @@ pub fn format_record(family: Family, mut key: &[u8], value: Option<&[u8]>) -> Op
         Some(mut value) => {
             let version = take_version(&mut value).ok()?;
             let known = Some(version).filter(|it| kind.value.has(*it))?;
-            numbered("version", known, to_json(&kind.value, known, &mut value).ok()?)
+            numbered("version", known, name_status(to_json(&kind.value, known, &mut value).ok()?))
         }
     };
     Some(json::object([("key", key), ("value", value)]))
@@ -195,7 +195,26 @@ fn read(kinds: &[RecordType], mut key: &[u8], value: Option<&[u8]>) -> Result<Pa
         return Err(Fault::Version(version));
     }
     let data = to_json(schema_of(kind, version, value), version, &mut value)?;
-    Ok((Some(key), Some(with("version", version, data))))
+    Ok((Some(key), Some(with("version", version, name_status(data)))))
+}
+
+/// Replaces the number of a transaction's state by its name, as Kafka's tools do.
+fn name_status(data: String) -> String {
+    const FIELD: &str = "\"transactionStatus\":";
+    const NAMES: [&str; 8] = [
+        "Empty",
+        "Ongoing",
+        "PrepareCommit",
+        "PrepareAbort",
+        "CompleteCommit",
+        "CompleteAbort",
+        "Dead",
+        "PrepareEpochFence",
+    ];
+    let Some((before, rest)) = data.split_once(FIELD) else { return data };
+    let Some((number, after)) = rest.split_once(',') else { return data };
+    let name = number.parse().ok().and_then(|index: usize| NAMES.get(index).copied());
+    format!("{before}{FIELD}\"{}\",{after}", name.unwrap_or(number))
 }
 
 /// Selects the schema for a `__consumer_offsets` or `__transaction_state` value. Group metadata

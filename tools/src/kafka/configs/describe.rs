@@ -40,12 +40,12 @@ pub(super) async fn describe(
     };
     let mut shown = Vec::with_capacity(names.len());
     for name in names {
+        if kind == ResourceKind::Topic {
+            validate_topic_name(&name).map_err(Stop::error)?;
+        }
         if output == Output::Table {
             // Print the heading before sending the request, as Kafka's tool does.
             out.line(head(call, &name))?;
-        }
-        if kind == ResourceKind::Topic {
-            validate_topic_name(&name).map_err(Stop::error)?;
         }
         let entries = call.settings(admin, kind, &name, all).await?;
         if output == Output::Table {
