@@ -1,6 +1,7 @@
 //! Readers, replicas and mirrors of a queue's topic from which the cleaner has dropped jobs.
 
 use std::collections::BTreeMap;
+use std::process::Command;
 use std::time::Duration;
 
 use actix::{Actor, Context, Handler, Recipient};
@@ -8,7 +9,7 @@ use futures_util::{StreamExt, TryStreamExt};
 use ottla::client::{Client, Error, HandlerResult, TopicPartition};
 use ottla::{Delivery, Engine, EngineError, Offset, StartAt, SubscriptionEnd};
 use ottla_integration::raw::now_ms;
-use ottla_integration::{OttlaCluster, OttlaOptions, RawClient, wait_for};
+use ottla_integration::{OttlaCluster, OttlaOptions, RawClient, binary, wait_for};
 use ottla_streams::Topology;
 use ottla_wire::base::LeaderEpoch;
 use ottla_wire::record::{BatchBuilder, Compression, DELIVER_AT_HEADER};
@@ -92,6 +93,9 @@ impl Site {
     fn work(&self) {
         self.succeed("console-share-consumer --topic jobs --group workers --max-messages 3", "");
         self.await_jobs("first\nsecond\n");
+        // For a second, a read that starts at one of the newest batches still gets it whole.
+        let newest = || run("cat -C -t jobs -o 3 -e -q", &self.bootstrap(), "").out;
+        wait_for("the newest batch", LIMIT, || (newest() == "second\n").then_some(()));
     }
 }
 
@@ -300,6 +304,39 @@ async fn a_new_replica_and_a_mirror_know_what_their_source_has_dropped() -> Hand
     let path = plan.path().display();
     source.succeed(&format!("reassign-partitions --execute --reassignment-json-file {path}"), "");
     wait_for("the move", LIMIT, || (cluster.partitions("jobs") == [(2, [2].into())]).then_some(()));
+    assert_gap(timeout(LIMIT, consume(&client, "behind", "")).await?);
+    Ok(())
+}
+
+#[tokio::test]
+#[ignore = "gate"]
+async fn a_restored_and_a_recovered_topic_know_which_jobs_were_dropped() -> HandlerResult {
+    let bucket = tempfile::tempdir()?;
+    let url = format!("file://{}", bucket.path().display());
+    let mut broker = eager(monitored()).start();
+    let site = Site(broker.port());
+    site.create_queue();
+    let client = Client::connect(&site.bootstrap()).await?;
+    assert_eq!(consume(&client, "behind", "").await?, ["first"]);
+    site.write_more();
+    site.work();
+    // The backup begins only now, so that it never had the dropped jobs.
+    broker.set("ottla.remote.url", &url);
+    broker.set("ottla.backup.enable", true);
+    broker.restart();
+    site.succeed("backup now", "");
+
+    site.succeed("backup recover jobs --as recovered", "");
+    let ends =
+        client.admin().await?.dropped_ends(vec![TopicPartition::new("recovered", 0)]).await?;
+    assert_eq!(Vec::from_iter(ends.into_values()), [Offset(5)]);
+
+    broker.stop();
+    std::fs::remove_dir_all(broker.data_dir())?;
+    let mut restore = Command::new(binary::ottla());
+    let restored = restore.args(["restore", &url, "--data"]).arg(broker.data_dir()).output()?;
+    assert!(restored.status.success(), "{restored:?}");
+    broker.start_again();
     assert_gap(timeout(LIMIT, consume(&client, "behind", "")).await?);
     Ok(())
 }

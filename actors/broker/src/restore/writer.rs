@@ -13,6 +13,7 @@ use ottla_log::storage::{
 use ottla_remote::BucketError;
 use ottla_runtime::now;
 use ottla_wire::base::{LeaderEpoch, Offset};
+use ottla_wire::dropped_jobs::end_of_gaps;
 use ottla_wire::record::{BatchHeader, BatchIter, Marker};
 
 use super::RestoreError;
@@ -63,6 +64,11 @@ impl LogWriter {
             let error = FormatError::Malformed("a batch overlaps the previous one".into());
             let cause = BucketError::Damaged { key: extent.batches.pack.key(), error };
             self.add_gap(from..end, None, cause);
+        }
+        if !self.planned.spec.config.compact {
+            let from = log.log().log_end_offset();
+            let headers = BatchIter::new(batches).map_while(Result::ok).map(|it| it.header);
+            log.inherit_dropped_end(end_of_gaps(from..from, headers), batches)?;
         }
         let appended = log.append_as_follower(now(), batches)?;
         if appended.corruption.is_some()

@@ -136,6 +136,7 @@ impl StorageActor {
             // The partition has the old last stable offset.
             slot.partition.notify(LogLost::Reattach);
         }
+        slot.publish_dropped_end();
         self.sweep.note_deletions(id, slot);
         self.handles.used(id, &mut self.slots);
         self.publish_damage(id);

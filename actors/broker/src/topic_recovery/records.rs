@@ -8,6 +8,7 @@ use ottla_log::mirror::MirrorWrite;
 use ottla_log::partition::PartitionError;
 use ottla_runtime::ReplyPort;
 use ottla_wire::base::{LeaderEpoch, Offset};
+use ottla_wire::dropped_jobs::end_of_gaps;
 use ottla_wire::record::{BatchIter, Marker};
 
 use super::RecoveryError;
@@ -103,16 +104,19 @@ impl Job {
     ) -> Result<FollowerPosition, PartitionError> {
         let partition = task.topic_partition(&self.topic);
         let epoch = LeaderEpoch(task.leader_epoch);
+        let is_compacted = self.host.partitions.spec(&partition).is_some_and(|it| it.log.compact);
         for _ in 0..COMMIT_ATTEMPTS {
             let write = std::mem::replace(&mut next, MirrorWrite::Locate);
-            let (reply, written) = ReplyPort::oneshot();
-            let message = WriteMirrored {
-                topic_id: self.topic.id,
-                epoch,
-                write,
-                dropped_end: Offset::ZERO,
-                reply,
+            let dropped_end = match &write {
+                MirrorWrite::Append { from, records } if !is_compacted => {
+                    let headers = BatchIter::new(records).map_while(Result::ok).map(|it| it.header);
+                    end_of_gaps(*from..*from, headers)
+                }
+                _ => Offset::ZERO,
             };
+            let (reply, written) = ReplyPort::oneshot();
+            let message =
+                WriteMirrored { topic_id: self.topic.id, epoch, write, dropped_end, reply };
             self.host.partitions.send(&partition, message);
             match written.await {
                 Err(PartitionError::TimedOut) => {}

@@ -136,7 +136,7 @@ impl Filter {
         &self.keep
     }
 
-    /// The offset after the last job that has been judged and does not stay; 0 if there is none.
+    /// The log's dropped end after the batches that have been judged; 0 if all their jobs stay.
     pub(super) fn dropped_end(&self) -> Offset {
         self.dropped_end
     }
@@ -240,7 +240,7 @@ impl Filter {
         let header = &batch.header;
         // The header of an old compressed message does not have its first offset.
         if !header.is_wrapper() && unfinished.count(header.base_offset..header.next_offset()) == 0 {
-            self.dropped_end = header.next_offset();
+            self.note_dropped(header.next_offset());
             return Ok(Verdict::Drop);
         }
         let unpacked = unpacker.unpack(batch)?;
@@ -249,12 +249,17 @@ impl Filter {
         while let Some(record) = records.next_record()? {
             let is_unfinished = unfinished.count(record.offset..record.offset.plus(1)) > 0;
             if !is_unfinished {
-                self.dropped_end = record.offset.plus(1);
+                self.note_dropped(record.offset.plus(1));
             }
             self.keep.push(tally.count(is_unfinished, false));
         }
         let delete_horizon_ms = header.delete_horizon_ms();
         Ok(self.as_whole(header, tally).unwrap_or(Verdict::Rewrite { unpacked, delete_horizon_ms }))
+    }
+
+    /// Raises the dropped end even for a job below it, of which a reader there must learn.
+    fn note_dropped(&mut self, end: Offset) {
+        self.dropped_end = end.max(self.rules.dropped_end.plus(1));
     }
 
     fn judge_data<'a>(

@@ -58,7 +58,11 @@ impl QueueBacklog {
         let is_due = |kept: u64, size: u64| (size - kept) as f64 > size as f64 * ratio;
         let must_roll = active.is_some_and(|it| is_due(kept(&it), size(&it)));
         let bytes = closed.iter().map(size).sum();
-        let Some(last) = closed.last().filter(|_| kept_bytes < bytes) else {
+        // Jobs below the dropped end go only with a later one, because that end must rise for them.
+        let from = log.log().dropped_end();
+        let has_later = |end: Offset| unfinished.count(from.min(end)..end) < end.0 - from.0;
+        let Some(last) = closed.last().filter(|it| kept_bytes < bytes && has_later(it.end_offset))
+        else {
             return Ok(Self { must_roll, ..Self::default() });
         };
         log.allow_gaps_below(last.end_offset)?;

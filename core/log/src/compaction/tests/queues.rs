@@ -4,22 +4,23 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use ottla_wire::base::Offset;
+use ottla_wire::dropped_jobs::end_of_gaps;
 
 use super::fixture::Fixture;
 use crate::compaction::{Pass, QueueBacklog, QueueHold, Unfinished};
 use crate::storage::LogConfig;
 use crate::storage::crash::Survival;
 
-const EIGHT_DAYS_MS: u64 = 8 * 86_400_000;
+pub(super) const EIGHT_DAYS_MS: u64 = 8 * 86_400_000;
 
-struct Queue {
-    fixture: Fixture,
+pub(super) struct Queue {
+    pub(super) fixture: Fixture,
     hold: Arc<QueueHold>,
 }
 
 impl Queue {
     /// Three closed segments of four jobs each, all with the same key.
-    fn new() -> Self {
+    pub(super) fn new() -> Self {
         let config = LogConfig { max_expired_bytes: Some(u64::MAX), ..LogConfig::default() };
         let mut fixture = Fixture::with(config);
         for _ in 0..3 {
@@ -33,7 +34,7 @@ impl Queue {
         Offset(self.fixture.end())
     }
 
-    fn answer(&self, start: i64, finished: impl IntoIterator<Item = Range<i64>>) {
+    pub(super) fn answer(&self, start: i64, finished: impl IntoIterator<Item = Range<i64>>) {
         self.hold.answer(self.end(), Some(Unfinished::except(Offset(start), finished)));
     }
 
@@ -51,7 +52,7 @@ impl Queue {
     }
 
     /// Runs a pass if one is due, and returns whether it was.
-    fn clean(&mut self) -> bool {
+    pub(super) fn clean(&mut self) -> bool {
         let plan = self.assess().plan(&mut self.fixture.log, self.fixture.now).unwrap();
         let pass = plan.map(|plan| Pass::new(plan, self.fixture.limits));
         pass.map(|pass| self.fixture.finish(pass).unwrap()).is_some()
@@ -128,6 +129,33 @@ fn markers_and_aborted_records_stay_until_a_later_job_is_dropped() {
     assert_eq!(queue.dropped_end(), 11);
     assert_eq!(queue.fixture.layout(15), "0:1 8:1 12:1 13:1m 14:1");
     assert_eq!(queue.offsets(), [0, 11, 14]);
+}
+
+#[test]
+fn no_job_is_dropped_unless_the_dropped_end_rises() {
+    let mut queue = Queue::new();
+    queue.fixture.wait(EIGHT_DAYS_MS);
+    queue.answer(0, [1..3, 4..11]);
+    assert!(queue.clean());
+    assert_eq!((queue.offsets(), queue.dropped_end()), (vec![0, 3, 11], 11));
+
+    queue.answer(0, std::iter::once(1..11));
+    assert!(!queue.clean(), "a reader that has accepted the end 11 would miss the job at 3");
+    queue.answer(0, std::iter::once(1..12));
+    assert!(queue.clean());
+    assert_eq!((queue.offsets(), queue.dropped_end()), (vec![0], 12));
+}
+
+#[test]
+fn the_gaps_of_a_log_show_its_dropped_end() {
+    for (finished, expected) in [(12..13, 0), (1..8, 8), (4..12, 12), (1..6, 8)] {
+        let mut queue = Queue::new();
+        queue.fixture.wait(EIGHT_DAYS_MS);
+        queue.answer(0, [finished]);
+        queue.clean();
+        let headers = queue.fixture.batches().into_iter().map(|(header, _)| header);
+        assert_eq!(end_of_gaps(Offset::ZERO..Offset(12), headers), Offset(expected));
+    }
 }
 
 #[test]

@@ -14,6 +14,7 @@ use ottla_wire::base::{LeaderEpoch, Offset, ProducerEpoch, ProducerId};
 use ottla_wire::record::BatchBuilder;
 
 use super::fixture::{DIR, Fixture, RETENTION_MS, config};
+use super::queues::{EIGHT_DAYS_MS, Queue};
 use crate::compaction::{Backlog, Pass, Plan};
 use crate::storage::crash::{Fault, Survival};
 use crate::storage::{
@@ -158,6 +159,24 @@ fn no_read_returns_a_flipped_byte_or_skips_a_batch() {
             assert!(!damaged_offsets(&it).is_empty(), "byte {position} ^ {mask}");
         }
     }
+}
+
+#[test]
+fn a_repair_from_a_replica_that_has_dropped_jobs_raises_the_dropped_end() {
+    let [mut it, mut source] = [Queue::new(), Queue::new()];
+    for (queue, finished) in [(&mut it, 1..2), (&mut source, 1..8)] {
+        queue.fixture.wait(EIGHT_DAYS_MS);
+        queue.answer(0, [finished]);
+        assert!(queue.clean());
+    }
+    let (it, source) = (&mut it.fixture, &mut source.fixture);
+    assert_eq!(it.log.log().dropped_end(), Offset(2));
+
+    flip(it, 0, 70, 1);
+    scrub(it);
+    repair(it, source);
+    assert!(it.committed().iter().all(|record| record.offset != 3));
+    assert!(it.log.log().dropped_end() >= Offset(4));
 }
 
 #[test]

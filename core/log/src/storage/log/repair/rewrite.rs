@@ -18,6 +18,7 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use ottla_wire::base::Offset;
+use ottla_wire::dropped_jobs::end_of_gaps;
 use ottla_wire::record::BatchHeader;
 
 use super::super::quarantine::copy_range;
@@ -222,6 +223,8 @@ struct Output {
     corrupt: Vec<Offset>,
     epochs: LeaderEpochCache,
     expired_end: Offset,
+    /// The end of the last gap in what other replicas have supplied.
+    gaps_end: Offset,
     /// `None` until a replica has supplied a range, which may be empty.
     fetched_bytes: Option<u64>,
     splice: Splice,
@@ -311,6 +314,7 @@ impl Rewrite {
             corrupt,
             epochs,
             expired_end,
+            gaps_end,
             fetched_bytes,
             dropped,
             is_resized,
@@ -321,6 +325,9 @@ impl Rewrite {
         let (snapshot, is_copy) = (self.plan.snapshot.clone(), self.is_copy);
         let mut replacement = snapshot.replacement(&self.old, segments)?;
         replacement.is_repair = true;
+        if !snapshot.config().compact {
+            replacement.dropped_end = gaps_end;
+        }
         let done = Rewritten {
             _hold: self.plan.hold.clone(),
             is_compacted: replacement.range().start < self.plan.compacted_end.max(expired_end),
@@ -467,6 +474,8 @@ impl SegmentRewrite {
                 let anything = Expired::unknown(Offset(i64::MAX), source.0.unsigned_abs().into());
                 output.splice.extend(self.next..next, records, expired.unwrap_or(anything));
                 output.expired_end = output.expired_end.max(expired.unwrap_or_default().end);
+                let gaps_end = end_of_gaps(self.next..next, headers.iter().copied());
+                output.gaps_end = output.gaps_end.max(gaps_end);
                 let batches: Vec<_> = headers.iter().map(BatchMeta::from).collect();
                 self.append(&bytes, &batches, output)?;
                 for header in &headers {
