@@ -207,10 +207,19 @@ pub fn copies_to_dead_letters(group: &Overrides) -> bool {
     value.is_some_and(|text| text.eq_ignore_ascii_case("true"))
 }
 
+const REDRIVE_SUFFIX: &str = ".redrive";
+
 /// The consumer group whose offsets record how far the dead letters of `group` were redriven.
 #[must_use]
 pub fn redrive_group(group: &str) -> String {
-    format!("{group}.redrive")
+    format!("{group}{REDRIVE_SUFFIX}")
+}
+
+/// The group whose [`redrive_group`] is `name`, if it is one. A redrive also has that name as its
+/// transactional id.
+#[must_use]
+pub fn redriven_group(name: &str) -> Option<&str> {
+    name.strip_suffix(REDRIVE_SUFFIX)
 }
 
 /// Whether every share group treats a topic with these overrides as a queue does.

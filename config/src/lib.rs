@@ -46,7 +46,7 @@ pub use group::{
     DEAD_LETTER_ENABLE, DEAD_LETTER_TOPIC, DEFAULT_RETENTION_MS, MAX_EXPIRED_BYTES, ShareConfig,
     accepts_dead_letters, copies_to_dead_letters, dead_letter_topic, delays_delivery, group_list,
     group_number, honours_delays, is_queue, is_queue_extension, keep_retention_waiting,
-    max_expired_bytes, max_letter_bytes, redrive_group, validate_group,
+    max_expired_bytes, max_letter_bytes, redrive_group, redriven_group, validate_group,
 };
 pub use listener::{Listener, ProtocolMap, SecurityProtocol};
 pub use load::providers::resolve_client_property;

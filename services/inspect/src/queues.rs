@@ -157,7 +157,7 @@ async fn age(admin: &Admin, group: &GroupSample) -> Option<f64> {
 }
 
 /// Counts in the topic itself, because a leader's counters restart with it.
-async fn dead_letters(
+pub(crate) async fn dead_letters(
     admin: &Admin,
     progress: &str,
     name: &str,

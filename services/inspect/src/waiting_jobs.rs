@@ -4,17 +4,19 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use ottla_client::Admin;
+use kafka_protocol::error::ResponseError;
 use ottla_client::admin::{OffsetSpec, ResourceKind};
+use ottla_client::{Admin, ClientError};
 use ottla_config::{
-    accepts_dead_letters, dead_letter_topic, delays_delivery, is_queue, redrive_group,
+    accepts_dead_letters, copies_to_dead_letters, dead_letter_topic, delays_delivery, is_queue,
+    redrive_group, redriven_group,
 };
 use ottla_wire::base::{Offset, TopicPartition};
 use tokio::time::timeout;
 
 use crate::groups::{GROUPS_PER_PAGE, GroupType, type_named};
 use crate::hidden::is_denial;
-use crate::queues::own_settings;
+use crate::queues::{dead_letters, own_settings};
 use crate::{Error, counted, lag, share_offsets};
 
 /// The name of the obstacle to deleting unfinished jobs, or dead letters that nobody has redriven.
@@ -47,14 +49,19 @@ async fn find(admin: &Admin, before: &Offsets) -> Result<Vec<String>, Error> {
     let mut groups =
         listed.map_err(|_| Error::Unavailable("a broker does not respond".into()))??;
     let names = groups.iter().map(|it| it.group_id.to_string());
-    let redrives = Vec::from_iter(names.filter(|it| it.ends_with(&redrive_group(""))));
+    let redrives = Vec::from_iter(names.filter(|it| redriven_group(it).is_some()));
     groups.retain(|it| type_named(&it.group_type) == GroupType::Share);
+    let mut with_delays = BTreeSet::new();
     // The dead-letter topics that no share group has named so far.
     let mut unclaimed = BTreeSet::new();
     let topics = BTreeSet::from_iter(before.keys().map(|at| at.topic.to_string()));
     for topic in topics {
-        let settings = own_settings(admin, ResourceKind::Topic, &topic).await;
-        if settings.is_ok_and(|it| accepts_dead_letters(&it)) {
+        let settings = visible(own_settings(admin, ResourceKind::Topic, &topic).await)?;
+        let settings = settings.unwrap_or_default();
+        if delays_delivery(&settings) {
+            with_delays.insert(topic.clone());
+        }
+        if accepts_dead_letters(&settings) {
             unclaimed.insert(topic);
         }
     }
@@ -73,20 +80,16 @@ async fn find(admin: &Admin, before: &Offsets) -> Result<Vec<String>, Error> {
     };
     let mut waiting = Vec::new();
     for page in groups.chunks(GROUPS_PER_PAGE) {
-        let each = page.iter().map(|it| of_group(admin, &it.group_id, before, &deleted));
+        let each =
+            page.iter().map(|it| of_group(admin, &it.group_id, before, &with_delays, &deleted));
         for found in join_all(each).await {
-            match found {
-                Err(Error::Client(error)) if is_denial(&error) => {}
-                found => {
-                    let (lost, letter_topic) = found?;
-                    waiting.extend(lost);
-                    unclaimed.retain(|it| Some(it) != letter_topic.as_ref());
-                }
-            }
+            let (lost, letter_topic) = visible(found)?.unwrap_or_default();
+            waiting.extend(lost);
+            unclaimed.retain(|it| Some(it) != letter_topic.as_ref());
         }
     }
     for topic in unclaimed {
-        let positions = redrive_positions(admin, &topic, &redrives).await;
+        let positions = redrive_positions(admin, &topic, &redrives).await?;
         let lowest = |at: &TopicPartition| positions.iter().map(|it| it.get(at).copied()).min();
         let partitions = before.keys().filter(|at| *at.topic == *topic);
         let letters: i64 = partitions.map(|at| deleted(at, lowest(at).flatten())).sum();
@@ -100,19 +103,24 @@ async fn find(admin: &Admin, before: &Offsets) -> Result<Vec<String>, Error> {
 /// The positions in a dead-letter topic that no share group names: those of the deleted groups
 /// whose settings still do, and, since a client writes letters without any setting, those of all
 /// `redrives` that have read it.
-async fn redrive_positions(admin: &Admin, topic: &str, redrives: &[String]) -> Vec<Offsets> {
+async fn redrive_positions(
+    admin: &Admin,
+    topic: &str,
+    redrives: &[String],
+) -> Result<Vec<Offsets>, Error> {
     let mut positions = Vec::new();
     for redrive in redrives {
-        positions.push(admin.group_offsets(redrive).await.unwrap_or_default());
+        positions.extend(visible(admin.group_offsets(redrive).await)?);
     }
     positions.retain(|it| it.keys().any(|at| &*at.topic == topic));
-    for group in admin.list_config_resources(ResourceKind::Group).await.unwrap_or_default() {
-        let settings = own_settings(admin, ResourceKind::Group, &group).await.unwrap_or_default();
-        if dead_letter_topic(&settings) == Some(topic) {
+    let groups = visible(admin.list_config_resources(ResourceKind::Group).await)?;
+    for group in groups.unwrap_or_default() {
+        let settings = visible(own_settings(admin, ResourceKind::Group, &group).await)?;
+        if settings.as_ref().and_then(dead_letter_topic) == Some(topic) {
             positions.push(admin.group_offsets(&redrive_group(&group)).await.unwrap_or_default());
         }
     }
-    positions
+    Ok(positions)
 }
 
 /// Describes what one share group would lose, and returns its dead-letter topic.
@@ -120,15 +128,16 @@ async fn of_group(
     admin: &Admin,
     group: &str,
     before: &Offsets,
+    with_delays: &BTreeSet<String>,
     deleted: &impl Fn(&TopicPartition, Option<Offset>) -> i64,
 ) -> Result<(Vec<String>, Option<String>), Error> {
     // A group whose settings are hidden counts as a queue.
-    let settings = own_settings(admin, ResourceKind::Group, group).await.ok();
-    let mut jobs = 0;
+    let settings = visible(own_settings(admin, ResourceKind::Group, group).await)?;
+    let (mut jobs, mut records) = (0, 0);
     for (at, offset) in share_offsets::list(admin, group).await? {
-        let count = deleted(&at, offset.start).min(offset.lag.unwrap_or(i64::MAX));
-        if count > 0 && (settings.as_ref().is_none_or(is_queue) || has_delays(admin, &at).await) {
-            jobs += count;
+        if settings.as_ref().is_none_or(is_queue) || with_delays.contains(&*at.topic) {
+            jobs += deleted(&at, offset.start).min(offset.lag.unwrap_or(i64::MAX));
+            records += deleted(&at, None);
         }
     }
     let mut letters = 0;
@@ -138,14 +147,48 @@ async fn of_group(
         let redriven = admin.group_offsets(&redrive_group(group)).await.unwrap_or_default();
         letters = partitions.into_iter().map(|at| deleted(at, redriven.get(at).copied())).sum();
     }
-    let counts = [(jobs, "waiting job"), (letters, "dead letter")].into_iter();
+    // A redrive reads the record of a letter without a copy from its own topic.
+    let mut originals = 0;
+    if let Some(topic) = topic
+        && records > 0
+        && !settings.as_ref().is_some_and(copies_to_dead_letters)
+    {
+        let topics = admin.list_topics().await?;
+        if topics.iter().any(|it| it.name.as_ref().is_some_and(|name| name.as_str() == topic)) {
+            let waiting = dead_letters(admin, &redrive_group(group), topic, &topics).await;
+            originals = records.min(waiting.unwrap_or(i64::MAX));
+        }
+    }
+    let counts = [(jobs, "waiting job"), (originals, "failed job"), (letters, "dead letter")];
     let describe = |(count, what)| {
         let count = usize::try_from(count).ok().filter(|count| *count > 0)?;
         Some(format!("up to {} of the queue {group}", counted(count, what)))
     };
-    Ok((counts.filter_map(describe).collect(), topic.map(str::to_owned)))
+    Ok((counts.into_iter().filter_map(describe).collect(), topic.map(str::to_owned)))
 }
 
-async fn has_delays(admin: &Admin, at: &TopicPartition) -> bool {
-    own_settings(admin, ResourceKind::Topic, &at.topic).await.is_ok_and(|it| delays_delivery(&it))
+/// `None` for what does not exist, or is not shown to the caller. Any other failure leaves it
+/// unknown whether something waits.
+fn visible<T>(result: Result<T, impl Into<Error>>) -> Result<Option<T>, Error> {
+    use ResponseError::{ClusterAuthorizationFailed, UnknownTopicOrPartition};
+    match result.map_err(Into::into) {
+        Err(Error::Client(error)) if is_denial(&error) => Ok(None),
+        Err(Error::Client(
+            ClientError::Refused(ClusterAuthorizationFailed | UnknownTopicOrPartition)
+            | ClientError::Unsupported { .. },
+        )) => Ok(None),
+        result => result.map(Some),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_failed_lookup_is_no_proof_that_nothing_waits() {
+        let denied = ClientError::Refused(ResponseError::TopicAuthorizationFailed);
+        assert!(matches!(visible(Err::<(), _>(denied)), Ok(None)));
+        assert!(visible(Err::<(), _>(ClientError::TimedOut)).is_err());
+    }
 }

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use kafka_protocol::error::ResponseError;
-use ottla_config::redrive_group;
+use ottla_config::redriven_group;
 use ottla_coordinator::transaction::{
     AddMode, AddPartitions, Producer, TransactionVersion, TransactionalId,
 };
@@ -65,6 +65,6 @@ impl TransactionVerifier for Verifier {
     }
 
     fn is_redrive(&self) -> bool {
-        self.transactional_id.ends_with(&redrive_group(""))
+        redriven_group(&self.transactional_id).is_some()
     }
 }

@@ -229,6 +229,8 @@ fn a_job_stays_until_its_letter_without_a_copy_is_redriven() {
         run(&work);
         let records = || format!("[{}]", run(&format!("cat -C -t {jobs} -e -q -f %o:%s,")));
         wait_for_line("[1:failed,]", records);
+        let refusal = crate::monitoring::run(&format!("trim {jobs} --offset 2"), &bootstrap, "");
+        assert!(refusal.err.contains(&format!("1 failed job of the queue {jobs}")), "{refusal:?}");
         let redriven = run(&format!("redrive {jobs}"));
         assert!(redriven.contains("1 record"), "{redriven}");
         wait_for("the old job to expire", LIMIT, || (!records().contains("[1:")).then_some(()));

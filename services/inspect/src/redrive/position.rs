@@ -3,8 +3,9 @@
 
 use ottla_client::Admin;
 use ottla_client::admin::OffsetSpec;
+use ottla_config::redriven_group;
 
-use crate::queues::{dead_letter_topic, redrive_group};
+use crate::queues::dead_letter_topic;
 use crate::{Error, counted, groups, lag};
 
 /// The name of the obstacle to deleting the position of a redrive.
@@ -17,7 +18,7 @@ pub async fn check_position_deletion(
     group: &str,
     ignored: &[&str],
 ) -> Result<(), Error> {
-    let Some(owner) = group.strip_suffix(&redrive_group("")) else { return Ok(()) };
+    let Some(owner) = redriven_group(group) else { return Ok(()) };
     // The deletion reports why the group cannot be reached.
     let positions = admin.group_offsets(group).await.unwrap_or_default();
     if positions.is_empty() || is_gone(admin, owner).await {
