@@ -18,12 +18,13 @@ const LISTENER_PREFIX: &str = "listener.name";
 const REAL_KEYS: [&str; 3] = ["brokerid", "hostname", "zookeeper.ssl.ciphersuites"];
 
 /// The keys of variables that Bitnami's image knows, or that start scripts commonly set.
-const REAL_VARIABLES: [&str; 7] = [
+const REAL_VARIABLES: [&str; 8] = [
     "broker.ids",
     "broker.ip",
     "log.retention.check.intervals.ms",
     "logs.dir",
     "logs.dirs",
+    "metrics.reporters",
     "node.ip",
     "ports",
 ];

@@ -114,9 +114,10 @@ fn value<'a>(written: &'a Properties, key: &str) -> &'a str {
     written.get(key).map_or("", |it| it.trim())
 }
 
-/// The keys that have a value.
+/// The keys that have a value. JSON has no comments, so people disable a key with a leading `_`.
 pub(crate) fn given(written: &Properties) -> impl Iterator<Item = &str> {
-    written.iter().filter(|(_, value)| !value.trim().is_empty()).map(|(key, _)| key.as_str())
+    let given = written.iter().filter(|(_, value)| !value.trim().is_empty());
+    given.map(|(key, _)| key.as_str()).filter(|key| !key.starts_with('_'))
 }
 
 /// Whether `key` belongs to a transform that has a type. A listed one checks its own keys, and the
@@ -280,6 +281,7 @@ mod tests {
             (SOURCE, "database.include.list database.whitelist fields.exclude.list"),
             (SOURCE, "snapshot.mod ottla.nothing column.excludes.list= kölumn.mäßk.wíth.1"),
             (SOURCE, "table.include.list table.whitlist"),
+            (SOURCE, "_table.whitelist _transforms _transforms.a.type=MaskField$Value"),
             (SINK, "table.whitelist column.excludes.list column.masks.with.1.chars"),
             (DROP, "transforms.drop2.type=ReplaceField$Value transforms.drop2.exclude"),
             ("transforms.a.type=Cast$Value", "transform"),

@@ -23,7 +23,9 @@ const SETTINGS: &[Setting] = &[
     Setting::boolean("table.fields.additional.error.on.missing", "").default("true"),
     Setting::boolean("table.expand.json.payload", ""),
     Setting::string("table.json.payload.null.behavior", "").one_of(&["ignore", "optional_bytes"]),
-    Setting::string("table.op.invalid.behavior", "").one_of(&["warn", "error", "fatal"]),
+    Setting::string("table.op.invalid.behavior", "")
+        .aliases(&["debezium.op.invalid.behavior"])
+        .one_of(&["warn", "error", "fatal"]),
     Setting::string("route.by.field", "").default("aggregatetype"),
     Setting::string("route.topic.regex", "").default("(?<routedByValue>.*)"),
     Setting::string("route.topic.replacement", "").default("outbox.event.${routedByValue}"),
