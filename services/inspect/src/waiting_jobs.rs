@@ -83,7 +83,10 @@ async fn find(admin: &Admin, before: &Offsets) -> Result<Vec<String>, Error> {
         let each =
             page.iter().map(|it| of_group(admin, &it.group_id, before, &with_delays, &deleted));
         for found in join_all(each).await {
-            let (lost, letter_topic) = visible(found)?.unwrap_or_default();
+            let (lost, letter_topic) = match found {
+                Err(Error::Client(error)) if is_denial(&error) => continue,
+                found => found?,
+            };
             waiting.extend(lost);
             unclaimed.retain(|it| Some(it) != letter_topic.as_ref());
         }
