@@ -336,6 +336,8 @@ async fn a_restored_and_a_recovered_topic_know_which_jobs_were_dropped() -> Hand
     let mut restore = Command::new(binary::ottla());
     let restored = restore.args(["restore", &url, "--data"]).arg(broker.data_dir()).output()?;
     assert!(restored.status.success(), "{restored:?}");
+    // Without further options, the restored node is a drill.
+    broker.set("ottla.backup.enable", false);
     broker.start_again();
     assert_gap(timeout(LIMIT, consume(&client, "behind", "")).await?);
     Ok(())

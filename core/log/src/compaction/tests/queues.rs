@@ -148,7 +148,7 @@ fn no_job_is_dropped_unless_the_dropped_end_rises() {
 
 #[test]
 fn the_gaps_of_a_log_show_its_dropped_end() {
-    for (finished, expected) in [(12..13, 0), (1..8, 8), (4..12, 12), (1..6, 8)] {
+    for (finished, expected) in [(12..13, 0), (1..8, 8), (4..12, 12), (1..10, 12)] {
         let mut queue = Queue::new();
         queue.fixture.wait(EIGHT_DAYS_MS);
         queue.answer(0, [finished]);

@@ -164,19 +164,20 @@ fn no_read_returns_a_flipped_byte_or_skips_a_batch() {
 #[test]
 fn a_repair_from_a_replica_that_has_dropped_jobs_raises_the_dropped_end() {
     let [mut it, mut source] = [Queue::new(), Queue::new()];
-    for (queue, finished) in [(&mut it, 1..2), (&mut source, 1..8)] {
+    for (queue, finished) in [(&mut it, 1..8), (&mut source, 1..11)] {
         queue.fixture.wait(EIGHT_DAYS_MS);
         queue.answer(0, [finished]);
         assert!(queue.clean());
     }
     let (it, source) = (&mut it.fixture, &mut source.fixture);
-    assert_eq!(it.log.log().dropped_end(), Offset(2));
+    assert_eq!(it.log.log().dropped_end(), Offset(8));
 
-    flip(it, 0, 70, 1);
+    let base = it.log.log().segment_base(Offset(8)).0;
+    flip(it, base, segment(it, base).len() - 1, 1);
     scrub(it);
     repair(it, source);
-    assert!(it.committed().iter().all(|record| record.offset != 3));
-    assert!(it.log.log().dropped_end() >= Offset(4));
+    assert_eq!(Vec::from_iter(it.committed().iter().map(|record| record.offset)), [0, 11]);
+    assert_eq!(it.log.log().dropped_end(), Offset(12));
 }
 
 #[test]
