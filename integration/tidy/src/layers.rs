@@ -83,7 +83,7 @@ const MODULES: [Layers; 5] = [
     Layers {
         folder: "core/wire/src/",
         path: "crate::",
-        modules: &["base", "dropped_jobs", "record", "codec", "messages", "tasks", "zookeeper"],
+        modules: &["base", "record", "dropped_jobs", "codec", "messages", "tasks", "zookeeper"],
     },
     Layers {
         folder: "core/log/src/",
