@@ -91,7 +91,8 @@ fn a_redrive_passes_a_deleted_record_only_on_request() {
     configure(&fixture, "workers", false);
     consume(&fixture, "workers", "--reject --max-messages 3");
     await_queue(&fixture, "workers", 0, 3);
-    fixture.out("trim jobs --offset 1", "");
+    assert!(fixture.refused("trim jobs --offset 1").contains("1 failed job"));
+    fixture.out("trim jobs --offset 1 --ignore waiting-jobs", "");
     assert!(fixture.refused("redrive workers").contains("offset 0 of jobs-0 no longer exists"));
     let done = fixture.json("redrive workers --skip-missing");
     assert_eq!([&done["redriven"], &done["missing"]], [2, 1]);
