@@ -325,7 +325,9 @@ impl Slot {
                     || !records.is_empty() && !self.log.matches_source(message.expired)
             }
             FollowerAction::Mirror(write) => self.log.restarts_for(write),
-            FollowerAction::ReportPosition => self.distrusts_tail(message),
+            FollowerAction::ReportPosition => {
+                self.is_half_emptied() || self.distrusts_tail(message)
+            }
         };
         truncates || self.log.log().lost_tail_start().is_some()
     }
@@ -355,6 +357,12 @@ impl Slot {
             || Bug::TruncateToHighWatermark.is_planted()
     }
 
+    /// Whether a crash has interrupted the emptying of a compacted log. What is left may match the
+    /// leader's log, so that no fetch would reveal that it lacks keys.
+    fn is_half_emptied(&self) -> bool {
+        self.log.cleaned_end() > self.log.log().log_end_offset()
+    }
+
     /// Applies a follower action, on whichever thread holds the log.
     pub(super) fn follow(&mut self, dir: &LogDir, now: Tick, message: FollowLog) -> Followed {
         let mut rolled = false;
@@ -368,6 +376,10 @@ impl Slot {
         let begun =
             lost_end.map_or(Ok(()), |end| self.truncate(dir, end, TruncationReason::LostTail));
         let result = begun.and_then(|()| match &message.action {
+            FollowerAction::ReportPosition if self.is_half_emptied() => {
+                // Where the logs diverged is no longer known.
+                self.truncate_diverged(dir, self.log.log().log_start_offset())
+            }
             FollowerAction::ReportPosition if self.distrusts_tail(&message) => {
                 let mark = self.high_watermark.get().unwrap_or_default();
                 self.truncate(dir, mark, TruncationReason::Diverged)
@@ -460,24 +472,24 @@ impl Slot {
         self.log.adopt_tiered_history(now(), history)
     }
 
-    /// Truncates to the `common` offset. If the records after it were committed and have been used
-    /// for compaction, the earlier values of their keys are missing, so the log starts again.
-    fn truncate_diverged(&mut self, dir: &LogDir, common: Offset) -> Result<(), StorageError> {
+    /// Counts the cleaner's checkpoint towards the cleaned end, because Kafka and earlier releases
+    /// leave nothing else. It has no checksum, so the high watermark bounds it.
+    pub(super) fn adopt_cleaner_checkpoint(&mut self, dir: &LogDir) {
         let cleaned = dir.checkpoint(Checkpoint::Cleaner, self.log.log().partition());
-        if Some(common) >= cleaned.min(self.high_watermark.get()) {
+        self.log.raise_cleaned_end(cleaned.min(self.high_watermark.get()).unwrap_or_default());
+    }
+
+    /// Truncates to the `common` offset. If the records after it have been used for compaction, the
+    /// earlier values of their keys are missing, so the log starts again.
+    fn truncate_diverged(&mut self, dir: &LogDir, common: Offset) -> Result<(), StorageError> {
+        self.adopt_cleaner_checkpoint(dir);
+        if common >= self.log.cleaned_end() {
             return self.truncate(dir, common, TruncationReason::Diverged);
         }
         // This takes one step, because a log that ends at `common` is not told to truncate again.
         let start = self.log.log().log_start_offset().min(common);
         let cause = self.truncation(TruncationReason::CompactedPastLeader { common });
-        let emptied = self.truncate_fully(dir, start, cause);
-        if emptied.is_err() && !Bug::CompactionForgotten.is_planted() {
-            // The attempt has lowered the checkpoint, from which the next one learns of the gaps.
-            let log = self.log.log();
-            let cleaned = cleaned.min(Some(log.log_end_offset()));
-            dir.update_checkpoint(Checkpoint::Cleaner, log.partition(), cleaned);
-        }
-        emptied
+        self.truncate_fully(dir, start, cause)
     }
 
     fn truncate(

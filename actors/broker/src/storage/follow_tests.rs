@@ -12,7 +12,7 @@ use ottla_log::storage::{Checkpoint, Disk, DiskCall, DiskLayer, LogConfig, Scrat
 use ottla_metadata::TieredRange;
 use ottla_runtime::{ReplyFuture, ReplyPort, now, sleep};
 use ottla_wire::base::{BrokerId, LeaderEpoch, Offset, TopicPartition};
-use ottla_wire::record::{BatchBuilder, BatchIter, Compression};
+use ottla_wire::record::{BatchBuilder, BatchIter, Compression, crc32c};
 use parking_lot::Mutex;
 
 use crate::partition::testing::{BROKER, Rig, batch, spec, until};
@@ -191,6 +191,22 @@ fn a_compacted_log_is_also_copied_again_if_the_first_truncation_fails() {
             assert!(replicate(&rig, diverge_at(7), 0).await.is_err());
             disk.reject(None);
             assert_eq!(kept_by(rig, path, diverge_at(7), 0).await, [7, 8, 9]);
+        });
+    }
+}
+
+#[test]
+fn a_follower_that_was_killed_while_it_emptied_its_compacted_log_goes_on() {
+    for (cleaned_end, end) in [(END, END), (END + 1, 0)] {
+        run(async |path| {
+            let rig = Rig::real(path);
+            fill(&rig, END).await;
+            assert!(rig.close().await);
+            let fields = format!("1 0 0 {cleaned_end}");
+            let line = format!("{fields} {}\n", crc32c(fields.as_bytes()));
+            std::fs::write(path.join("heavy-0/ottla.expired"), line).expect("written");
+            let rig = restarted_as_follower(path).await;
+            kept_by(rig, path, FollowerAction::ReportPosition, end).await;
         });
     }
 }

@@ -101,6 +101,7 @@ impl Slot {
     ) -> Result<(), StorageError> {
         let PendingSwap { copy, to, on_swapped } = swap;
         let high_watermark = self.high_watermark.get();
+        self.adopt_cleaner_checkpoint(from.log_dir());
         copy.promote(&mut self.log, from.log_dir(), high_watermark, now())?;
         let partition = self.log.log().partition();
         to.mark_moved_in(partition);

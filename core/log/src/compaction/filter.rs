@@ -136,6 +136,11 @@ impl Filter {
         &self.keep
     }
 
+    /// The end of the records that may supersede others in this pass.
+    pub(super) fn mapped_end(&self) -> Offset {
+        self.rules.end
+    }
+
     /// The log's dropped end after the batches that have been judged; 0 if all their jobs stay.
     pub(super) fn dropped_end(&self) -> Offset {
         self.dropped_end

@@ -102,6 +102,7 @@ impl Rewriting {
         let group = &source.snapshot.segments()[self.group.clone()];
         let mut replacement = output.finish(group)?;
         replacement.expired = std::mem::take(&mut self.expired);
+        replacement.cleaned_end = self.filter.mapped_end();
         replacement.dropped_end = self.filter.dropped_end();
         Ok(Step::Replace(replacement))
     }

@@ -159,3 +159,16 @@ fn removals_without_a_record_are_unknown_and_the_same_after_each_start() {
     it.reopen(LogState { first_dirty: it.state.first_dirty.unwrap(), ..state });
     assert_eq!(it.log.expired(), unknown);
 }
+
+#[test]
+fn a_pass_records_how_far_it_has_mapped_the_keys() {
+    let mut it = Fixture::new();
+    for words in ["a=1 b=1", "a=2"] {
+        it.write(words);
+        it.roll();
+    }
+    it.write("b=2");
+    it.clean();
+    it.restart(Survival::Written);
+    assert_eq!(it.log.cleaned_end(), Offset(3));
+}

@@ -24,6 +24,7 @@ use ottla_wire::base::{Offset, Retriable, Tick, TopicPartition, may_block};
 use super::{CleanedSegment, Log, SegmentInfo, SegmentSnapshot, dropped, leftovers, manifest};
 use crate::storage::dir::write_atomically;
 use crate::storage::error::exists;
+use crate::storage::expired::Removals;
 use crate::storage::names::{self, CLEANED, SWAP};
 use crate::storage::segment::Segment;
 use crate::storage::shortage::is_out_of_descriptors;
@@ -57,6 +58,8 @@ impl Retriable for ReplaceError {
 pub struct Replacement {
     /// The tombstones and markers that only the old segments have.
     pub(crate) expired: Expired,
+    /// The end of the records that have decided what the new segments lack.
+    pub(crate) cleaned_end: Offset,
     /// The offset after the last job that the pass has dropped so far.
     pub(crate) dropped_end: Offset,
     snapshot: SegmentSnapshot,
@@ -125,6 +128,7 @@ impl SegmentSnapshot {
         }
         Ok(Replacement {
             expired: Expired::default(),
+            cleaned_end: Offset::ZERO,
             dropped_end: Offset::ZERO,
             snapshot: self.clone(),
             range,
@@ -150,7 +154,7 @@ impl SegmentSnapshot {
 #[derive(Debug)]
 pub struct ReplaceJob {
     /// What the log lacks after the replacement, unless its file says so already.
-    pub(crate) expired: Option<Expired>,
+    pub(crate) removals: Option<Removals>,
     /// The log's dropped end after the replacement.
     dropped_end: Offset,
     replacement: Replacement,
@@ -187,10 +191,12 @@ impl ReplaceJob {
         health.check()?;
         if let Some(dir) = dir {
             dir.forget_journaled(snapshot.partition(), end)?;
-            dir.checkpoint_recovery_point(snapshot.partition(), end)?;
+            // No recovery may end the log before the records that supersede the removed ones.
+            let needed_end = end.max(self.replacement.cleaned_end);
+            dir.checkpoint_recovery_point(snapshot.partition(), needed_end)?;
         }
-        if let Some(expired) = self.expired {
-            expired.write(snapshot.location().disk, snapshot.dir())?;
+        if let Some(removals) = self.removals {
+            removals.write(snapshot.location().disk, snapshot.dir())?;
         }
         if self.replacement.dropped_end > Offset::ZERO {
             let (path, text) =
@@ -337,7 +343,7 @@ impl Log {
         self.replacing = Some(range);
         let dropped_end = self.dropped_end.max(replacement.dropped_end);
         self.dropped_end = dropped_end;
-        Ok(ReplaceJob { expired: None, dropped_end, replacement, manifests, producer_snapshots })
+        Ok(ReplaceJob { removals: None, dropped_end, replacement, manifests, producer_snapshots })
     }
 
     /// Ends a replacement: the new segments take the place of the old ones, if the job succeeded.

@@ -9,8 +9,9 @@ use ottla_wire::base::Offset;
 use super::{Log, SegmentInfo, SegmentSnapshot};
 use crate::storage::bad_sectors::read_derived;
 use crate::storage::dir::{self, EpochStart};
+use crate::storage::expired::Removals;
 use crate::storage::names::{self, segment_file};
-use crate::storage::{Expired, OpenMode, StorageError};
+use crate::storage::{OpenMode, StorageError};
 
 /// The largest snapshot that is read back: some 900,000 producers.
 const MAX_SNAPSHOT: usize = 64 << 20;
@@ -106,10 +107,10 @@ impl Log {
         self.flush.replaced(names::LEADER_EPOCH_CHECKPOINT);
     }
 
-    /// Durably replaces the record of removed tombstones and markers.
-    pub(crate) fn write_expired(&self, expired: Expired) -> Result<(), StorageError> {
+    /// Durably replaces the record of what compaction has removed.
+    pub(crate) fn write_removals(&self, removals: Removals) -> Result<(), StorageError> {
         self.env.health.check()?;
-        self.poison(expired.write(&*self.env.disk, &self.dir))
+        self.poison(removals.write(&*self.env.disk, &self.dir))
     }
 
     /// Replaces a small file whose loss is safe, and leaves its sync to the next flush. A transient
@@ -128,9 +129,9 @@ impl Log {
         self.poison(written).or_else(StorageError::ignore_if_transient)
     }
 
-    /// Reads the record of removed tombstones and markers; `None` if it is missing or malformed.
-    pub(crate) fn read_expired(&self) -> Result<Option<Expired>, StorageError> {
-        Expired::read(&*self.env.disk, &self.dir)
+    /// Reads the record of what compaction has removed; `None` if it is missing or malformed.
+    pub(crate) fn read_removals(&self) -> Result<Option<Removals>, StorageError> {
+        Removals::read(&*self.env.disk, &self.dir)
     }
 
     fn snapshot_path(&self, offset: Offset) -> PathBuf {

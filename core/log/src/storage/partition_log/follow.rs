@@ -364,6 +364,7 @@ impl PartitionLog {
         let truncated = dir.truncate(&mut self.log, now, offset, cause.into())?;
         if truncated {
             self.on_truncated(now)?;
+            self.limit_cleaned_end()?;
         }
         Ok(truncated)
     }
@@ -380,6 +381,7 @@ impl PartitionLog {
         offset: Offset,
         cause: impl Into<Truncation>,
     ) -> Result<(), StorageError> {
+        self.store_cleaned_end()?;
         dir.truncate_fully(&mut self.log, now, offset, cause.into())?;
         self.history = ProducerHistory::default();
         self.epochs_dirty |= self.epochs.truncate_from_end(Offset::ZERO);
@@ -387,7 +389,8 @@ impl PartitionLog {
         for snapshot in std::mem::take(&mut self.snapshots) {
             self.log.fail_dir_on_io_error(self.log.delete_snapshot(snapshot))?;
         }
-        self.on_truncated(now)
+        self.on_truncated(now)?;
+        self.limit_cleaned_end()
     }
 }
 

@@ -29,6 +29,7 @@ impl PartitionLog {
         // The checkpoint does not show a pass in progress, but none reads the active segment.
         let active = self.log.segments().last().filter(|_| self.log.config().compact);
         let cleaned = dir.checkpoint(Checkpoint::Cleaner, self.log.partition());
+        let cleaned = cleaned.max(Some(self.cleaned_end));
         if cleaned.max(active.map(|it| it.base_offset)) <= Some(fork.settled_end) {
             self.truncate_in(dir, now, fork.common_end, cause)?;
         }

@@ -80,8 +80,10 @@ pub struct PartitionLog {
     last_abort: Option<Offset>,
     /// The tombstones and markers that this log, or the one that it was copied from, has removed.
     expired: Expired,
-    /// Whether `expired` is known to be on disk.
-    is_expired_stored: bool,
+    /// See [`Self::cleaned_end`].
+    cleaned_end: Offset,
+    /// Whether `expired` and `cleaned_end` are known to be on disk.
+    are_removals_stored: bool,
     epochs: LeaderEpochCache,
     unchecked_epochs: epochs::UncheckedEpochs,
     /// Offsets of the producer snapshots on disk.

@@ -3,6 +3,7 @@
 use ottla_wire::base::{Offset, Tick};
 
 use super::{PartitionLog, StorageError};
+use crate::storage::expired::Removals;
 use crate::storage::{
     ReplaceError, ReplaceJob, Replaced, Replacement, SegmentInfo, SegmentTimestamps,
 };
@@ -65,11 +66,13 @@ impl PartitionLog {
         let inside = self.snapshots.range(replacement.range()).copied();
         let merged = inside.filter(|it| !replacement.has_base(*it) && *it != newest).collect();
         let expired = self.expired.union(replacement.expired);
+        let cleaned_end = self.cleaned_end.max(replacement.cleaned_end);
         let mut job = self.log.begin_replace(replacement, merged)?;
         // It is safe to count a tombstone or a marker early: its records went in an earlier pass.
-        self.is_expired_stored &= expired == self.expired;
-        self.expired = expired;
-        job.expired = (!self.is_expired_stored).then_some(expired);
+        let removals = Removals { expired, cleaned_end };
+        self.are_removals_stored &= removals == self.removals();
+        (self.expired, self.cleaned_end) = (expired, cleaned_end);
+        job.removals = (!self.are_removals_stored).then_some(removals);
         Ok(job)
     }
 
@@ -83,7 +86,7 @@ impl PartitionLog {
         // A replay of compacted batches would not give the state that the original ones have left.
         self.history.forget_below(replaced.end);
         self.log.complete_replace(now, done)?;
-        self.is_expired_stored = true;
+        self.are_removals_stored = true;
         self.snapshots.retain(|offset| merged.binary_search(offset).is_err());
         Ok(self.adopt_txn_indexes(&replaced)?)
     }

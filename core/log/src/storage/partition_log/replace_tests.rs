@@ -453,3 +453,37 @@ fn the_record_of_removals_is_not_believed_after_kafka_had_the_log() {
     LogDir::begin_takeover(&rig.disk, Path::new("/logs"), rig.dir.partitions().iter()).unwrap();
     assert_eq!(rig.restart(Survival::Written).log.expired().end, Offset(16));
 }
+
+/// A log whose pass has mapped the offsets below 16, and has replaced only the first two segments.
+fn in_the_middle_of_a_pass() -> Result<Rig, ReplaceError> {
+    let mut rig = Rig::filled(18);
+    let mut replacement = prepare(&rig.log.log().segment_snapshot(), 0..2, only(&[5]))?;
+    replacement.cleaned_end = Offset(16);
+    rig.commit(replacement)?;
+    Ok(rig)
+}
+
+#[test]
+fn the_cleaned_end_is_durable_with_the_first_replacement() {
+    let rig = in_the_middle_of_a_pass().unwrap().restart(Survival::Synced);
+    assert_eq!(rig.dir.cleaner_state(rig.log.log()), CleanerState::default());
+    assert_eq!(rig.log.cleaned_end(), Offset(16));
+}
+
+#[test]
+fn the_cleaned_end_lasts_until_the_log_is_empty() {
+    for survival in [Survival::Written, Survival::Synced] {
+        for call in 0.. {
+            let mut rig = in_the_middle_of_a_pass().unwrap();
+            rig.disk.fault_at(rig.disk.calls() + call, Fault::PowerLoss);
+            let emptied = rig.log.truncate_fully_and_start_at(&rig.dir, NOW, Offset(0), Diverged);
+            let log = rig.restart(survival).log;
+            if emptied.is_ok() {
+                assert_eq!(log.cleaned_end(), Offset::ZERO);
+                break;
+            }
+            let is_empty = log.log().size_in_bytes() == 0;
+            assert!(is_empty || log.cleaned_end() == Offset(16), "call {call}");
+        }
+    }
+}
