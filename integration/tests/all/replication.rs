@@ -294,7 +294,9 @@ fn a_full_leader_with_uncommitted_records_can_be_trimmed() {
     let said = |words: &str| command_output(words, &bootstrap);
     wait_for_line("Would delete 8 records", || said("trim t --before 0s --dry-run"));
     assert!(run(&mut cluster, "trim t --before 1d").starts_with("Deleted 0 records"));
-    assert!(run(&mut cluster, "trim t --offset 2").starts_with("Deleted 2 records"));
+    // The leader deletes the records, but node 3 is still eligible to lead.
+    let unconfirmed = said("trim t --offset 2");
+    assert!(unconfirmed.contains("the records could return"), "{unconfirmed}");
 
     disk.fill();
     wait_for_line("refuses records for t-0", || said("cluster status"));

@@ -159,6 +159,12 @@ async fn delete(
     for (at, result) in admin.delete_records_of(before).await? {
         result.map_err(|error| match error {
             ClientError::Refused(ResponseError::PolicyViolation) => policy_refusal(topic),
+            ClientError::TimedOut | ClientError::Refused(ResponseError::RequestTimedOut) => {
+                Stop::error(format!(
+                    "{at}: not every replica that may lead has confirmed the trim in time, so the \
+                     records could return. `ottla doctor` shows which broker is down or full"
+                ))
+            }
             error => Stop::error(format!("{at}: {error}")),
         })?;
     }

@@ -146,8 +146,7 @@ impl Handler<FollowerRead> for PartitionActor {
         let (checks_only, max_bytes) = (max_bytes.is_none(), max_bytes.unwrap_or(0));
         let leader_end = self.machine.bounds().log_end;
         let fetched = FollowerFetched { replica, broker_epoch, epoch, log_start, end, leader_end };
-        let checks_start =
-            self.machine.must_check_log_start(replica, log_start, &self.cell.spec.load().elr);
+        let checks_start = self.machine.must_check_log_start(replica, log_start);
         let read = TailRead { request, max_bytes, allows_follower: false, now_ms: monotonic_ms() };
         if !checks_start && let Some(outcome) = self.cell.tail.read(&read) {
             self.handle(fetched, ctx);

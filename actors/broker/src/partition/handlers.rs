@@ -352,6 +352,7 @@ impl Handler<SpecChanged> for PartitionActor {
         }
         self.schema_checks.is_on = spec.schemas.is_some();
         let epoch = self.machine.leader_epoch();
+        self.machine.set_elr(&spec.elr);
         self.machine.on_leadership(spec.leadership.clone(), &mut self.out);
         self.check_lease();
         if epoch != self.machine.leader_epoch() || !self.machine.serves() {

@@ -160,6 +160,7 @@ impl PartitionActor {
         let spec = cell.spec.load();
         let leadership = spec.leadership.clone();
         let mut machine = PartitionMachine::new(local, leadership, spec.rules, DEFAULT_MAX_WAITERS);
+        machine.set_elr(&spec.elr);
         if let Some(proposal) = &isr_proposal {
             machine.resume_isr_change(proposal);
         }

@@ -1,9 +1,9 @@
-//! DeleteRecords on a leader: the response waits until the ISR has deleted the records too, so that
-//! no new leader brings them back (KIP-107).
+//! DeleteRecords on a leader: the response waits until every replica that may be elected has
+//! deleted the records too, so that no new leader brings them back (KIP-107).
 //!
-//! Kafka waits for every live replica. Here a replica outside the ISR is not waited for, because
-//! one with a full disk does not fetch, and deleting records is the remedy for that. Instead, it
-//! cannot join the ISR before it has deleted them.
+//! Kafka waits for every live replica. Here the other replicas are not waited for, because one
+//! with a full disk does not fetch, and deleting records is the remedy for that. Instead, they
+//! cannot join the ISR before they have deleted them.
 
 use ottla_wire::base::{BrokerId, LeaderEpoch, Offset};
 
@@ -16,7 +16,7 @@ const MAX_WAITING: usize = 1_024;
 
 impl<A, W> PartitionMachine<A, W> {
     /// Handles the leader of `epoch` having advanced its log start offset to `ack.required`. The
-    /// port comes back as [`Output::Acked`] once the ISR has followed.
+    /// port comes back as [`Output::Acked`] once all possible leaders have followed.
     pub fn on_records_deleted(
         &mut self,
         epoch: LeaderEpoch,
@@ -51,13 +51,12 @@ impl<A, W> PartitionMachine<A, W> {
         }
     }
 
-    /// Responds to the deletions that the ISR and the replicas joining it have applied.
+    /// Responds to the deletions that all possible leaders have applied.
     pub(super) fn complete_deletions(&mut self, out: &mut Vec<Output<A, W>>) {
         let Role::Leading(leading) = &self.role else { return };
-        let (isr, local) = (&self.leadership.isr, self.local);
         let is_done = |ack: &mut PendingAck<A>| {
-            let mut followers = isr.iter().chain(leading.joining()).filter(|id| **id != local);
-            followers.all(|id| leading.has_deleted(*id, ack.required))
+            let electable = leading.electable(&self.leadership, &self.elr);
+            electable.filter(|id| *id != self.local).all(|id| leading.has_deleted(id, ack.required))
         };
         let done = self.deletions.extract_if(.., is_done);
         out.extend(done.map(|ack| Output::Acked { port: ack.port, result: Ok(()) }));

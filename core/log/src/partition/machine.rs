@@ -335,6 +335,8 @@ pub(super) enum LogState {
 pub struct PartitionMachine<A, W> {
     pub(super) local: BrokerId,
     pub(super) leadership: Leadership,
+    /// The eligible leader replicas.
+    pub(super) elr: Vec<BrokerId>,
     pub(super) role: Role,
     pub(super) rules: PartitionRules,
     pub(super) log: LogState,
@@ -348,7 +350,7 @@ pub struct PartitionMachine<A, W> {
     /// `read_committed` fetches, which wait for the last stable offset to advance.
     pub(super) stable: Purgatory<A, W>,
     pub(super) unstable: UnstableOffsets,
-    /// DeleteRecords replies that wait for the ISR.
+    /// DeleteRecords replies that wait for the possible leaders.
     pub(super) deletions: Vec<PendingAck<A>>,
 }
 
@@ -365,6 +367,7 @@ impl<A, W> PartitionMachine<A, W> {
             local,
             role: Role::of(local, &leadership),
             leadership,
+            elr: Vec::new(),
             rules,
             log: LogState::Opening,
             lease_expired: false,

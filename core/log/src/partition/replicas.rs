@@ -90,6 +90,12 @@ impl<A, W> PartitionMachine<A, W> {
         }
     }
 
+    /// Sets the eligible leader replicas. Call it before [`Self::on_leadership`] with the ISR of
+    /// the same metadata, so that a replica that moves between the two is never in neither.
+    pub fn set_elr(&mut self, elr: &[BrokerId]) {
+        elr.clone_into(&mut self.elr);
+    }
+
     /// Whether the controller may elect another replica without this broker's knowledge: a member
     /// of the ISR, one that is joining it, one from the ELR, which exists only while the ISR is
     /// below its minimum, or any replica in an unclean election.
@@ -162,13 +168,12 @@ impl<A, W> PartitionMachine<A, W> {
     /// Whether the log must confirm that follower `id`, whose log starts at `log_start`, lacks no
     /// records. Until then its fetch must not count: it could join the ISR, lead, and make all
     /// replicas delete those records. A replica that may be elected already is exempt, because an
-    /// incomplete one is told to empty its log. `elr` are the eligible leader replicas.
+    /// incomplete one is told to empty its log.
     #[must_use]
-    pub fn must_check_log_start(&self, id: BrokerId, log_start: Offset, elr: &[BrokerId]) -> bool {
+    pub fn must_check_log_start(&self, id: BrokerId, log_start: Offset) -> bool {
         let Role::Leading(leading) = &self.role else { return false };
-        let mut electable = self.leadership.isr.iter().chain(leading.joining()).chain(elr);
         log_start > self.bounds.log_start
-            && !electable.any(|it| *it == id)
+            && !leading.electable(&self.leadership, &self.elr).any(|it| it == id)
             && !Bug::LogStartInherited.is_planted()
             && !Bug::MissingSegmentIgnored.is_planted()
     }

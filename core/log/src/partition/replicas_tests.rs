@@ -158,11 +158,12 @@ fn the_high_watermark_waits_only_briefly_for_a_follower_that_dies_before_it_join
 
 #[test]
 fn a_later_log_start_is_checked_unless_the_follower_may_be_elected_already() {
-    let machine = opened(leadership(1, 3, &IDS[..2]), 3);
-    assert!(machine.must_check_log_start(IDS[2], Offset(1), &[]));
-    assert!(!machine.must_check_log_start(IDS[2], Offset(0), &[]));
-    assert!(!machine.must_check_log_start(IDS[2], Offset(1), &IDS[2..]));
-    assert!(!machine.must_check_log_start(IDS[1], Offset(1), &[]));
+    let mut machine = opened(leadership(1, 3, &IDS[..2]), 3);
+    assert!(machine.must_check_log_start(IDS[2], Offset(1)));
+    assert!(!machine.must_check_log_start(IDS[2], Offset(0)));
+    assert!(!machine.must_check_log_start(IDS[1], Offset(1)));
+    machine.set_elr(&IDS[2..]);
+    assert!(!machine.must_check_log_start(IDS[2], Offset(1)));
 }
 
 #[test]
@@ -391,6 +392,18 @@ fn a_deletion_waits_for_the_isr_and_keeps_others_out_until_they_have_it() {
     assert_eq!(proposed(&mut machine, IDS[2]), None);
     machine.on_follower_log_start(IDS[2], Offset(4), &mut out);
     assert_eq!(proposed(&mut machine, IDS[2]), Some(IDS.to_vec()));
+}
+
+#[test]
+fn a_deletion_also_waits_for_a_replica_that_stays_eligible() {
+    let mut machine = opened(leadership(1, 3, &IDS[..2]), 2);
+    let mut out = Vec::new();
+    delete(&mut machine, &mut out);
+    machine.set_elr(&[IDS[1]]);
+    machine.on_leadership(leadership(1, 3, &IDS[..1]), &mut out);
+    assert_eq!(out, []);
+    machine.on_follower_log_start(IDS[1], Offset(4), &mut out);
+    assert_eq!(out, [Output::Acked { port: 7, result: Ok(()) }]);
 }
 
 #[test]

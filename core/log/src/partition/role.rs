@@ -158,6 +158,16 @@ impl Leading {
         self.proposed.iter().flatten()
     }
 
+    /// The replicas that a clean election may choose: the ISR, those that are joining it, and the
+    /// eligible leader replicas `elr`.
+    pub(super) fn electable<'a>(
+        &'a self,
+        leadership: &'a Leadership,
+        elr: &'a [BrokerId],
+    ) -> impl Iterator<Item = BrokerId> {
+        leadership.isr.iter().chain(self.joining()).chain(elr).copied()
+    }
+
     /// Records a follower's fetch at offset `end` while the leader's log ends at `log_end`. A
     /// follower that is behind now, but has everything the leader had at the time of the previous
     /// fetch, counts as caught up at that earlier time.
