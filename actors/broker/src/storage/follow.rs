@@ -317,6 +317,7 @@ impl Slot {
             FollowerAction::Truncate(..)
             | FollowerAction::TruncateFullyAndStartAt(_)
             | FollowerAction::StartAfterTiered(_)
+            | FollowerAction::CopyAgainFrom(_)
             | FollowerAction::Rewind(_)
             | FollowerAction::AddPending { .. }
             | FollowerAction::Merge(..) => true,
@@ -428,6 +429,9 @@ impl Slot {
                 self.truncate_fully(dir, *at, self.truncation(TruncationReason::OutOfRange))
             }
             FollowerAction::StartAfterTiered(history) => self.start_after_tiered(dir, history),
+            FollowerAction::CopyAgainFrom(at) => {
+                self.truncate_fully(dir, *at, TruncationReason::StartsAfterLeader.into())
+            }
             FollowerAction::AddPending { records, may_lack_aborts } => {
                 self.log.add_pending(records, *may_lack_aborts)
             }

@@ -155,6 +155,7 @@ fn a_running_follower_keeps_a_tail_that_reaches_below_its_high_watermark() {
         (restart_at(0), 0, (0..END).collect()),
         (restart_at(6), 6, vec![6, 7, 8, 9]),
         (restart_at(50), 50, vec![]),
+        (FollowerAction::CopyAgainFrom(Offset::ZERO), 0, vec![]),
     ];
     for (action, end, expected) in cases {
         run(async |path| {

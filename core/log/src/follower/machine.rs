@@ -30,8 +30,9 @@ pub(super) enum State {
     Fetching(FollowerPosition),
     /// The log is asked for its position at this time.
     Paused { until_ms: u64 },
-    /// The log lies outside the leader's, and waits for the leader's log start offset.
-    OutOfRange,
+    /// The log lies outside the leader's, and waits for the leader's log start offset. It
+    /// `is_redundant` if it only starts too late, and the leader has all of its records.
+    OutOfRange { is_redundant: bool },
     /// The records at this log end offset are being fetched from another follower.
     Repairing(Offset),
     /// Another follower has supplied the records at log end offset `end`.
@@ -274,7 +275,7 @@ impl FollowerMachine {
         if self.waiting.len() == self.partitions.len() {
             let due = |partition: &Partition| match partition.state {
                 State::Paused { until_ms } => Some(until_ms),
-                State::OutOfRange | State::Supplied { .. } => Some(now_ms),
+                State::OutOfRange { .. } | State::Supplied { .. } => Some(now_ms),
                 State::Fetching(_) | State::Repairing(_) => None,
             };
             return Phase::Idle { wake_ms: self.partitions.values().filter_map(due).min() };

@@ -112,7 +112,7 @@ impl FollowerMachine {
         for id in &self.waiting {
             let partition = self.partitions.get_mut(id).expect("a waiting partition is assigned");
             match (&partition.state, &mut partition.list_at_ms) {
-                (State::OutOfRange, _) => {}
+                (State::OutOfRange { .. }, _) => {}
                 (State::Paused { .. }, Some(at_ms)) if *at_ms <= now_ms => {
                     *at_ms = now_ms + LIST_INTERVAL_MS;
                 }

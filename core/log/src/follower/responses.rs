@@ -66,7 +66,10 @@ impl FollowerMachine {
                     self.later_epoch(now_ms, id, position, out);
                 }
                 None => Self::push_fetched(partition, position, data, &mut commands),
-                Some(ResponseError::OffsetOutOfRange) => self.set_state(id, State::OutOfRange),
+                Some(ResponseError::OffsetOutOfRange) => {
+                    let is_redundant = data.log_start >= Offset::ZERO;
+                    self.set_state(id, State::OutOfRange { is_redundant });
+                }
                 Some(ResponseError::CorruptMessage) => self.corrupt(now_ms, id, position, out),
                 Some(_) => {
                     outcome.rejected = true;
@@ -151,10 +154,11 @@ impl FollowerMachine {
             };
             outcome.served = true;
             let start = Offset(found.offset);
-            if partition.state == State::OutOfRange {
+            if let State::OutOfRange { is_redundant } = partition.state {
                 let field = found.unknown_tagged_fields.get(&TieredHistory::TAG);
                 let action = match field.and_then(|it| TieredHistory::decode(it, start)) {
                     Some(history) => FollowerAction::StartAfterTiered(Box::new(history)),
+                    None if is_redundant => FollowerAction::CopyAgainFrom(start),
                     None => FollowerAction::TruncateFullyAndStartAt(start),
                 };
                 commands.push(id, partition, action, Purpose::Truncate);

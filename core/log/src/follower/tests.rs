@@ -242,6 +242,14 @@ fn a_diverging_or_out_of_range_log_is_truncated() {
 }
 
 #[test]
+fn a_log_that_only_starts_too_late_is_copied_again() {
+    let mut rig = Rig::new(vec![in_sync(0)]);
+    rig.fetch(vec![error(0, ResponseError::OffsetOutOfRange).with_log_start_offset(0)]);
+    rig.list(0);
+    assert_eq!(rig.apply(vec![at(0)])[0].action, FollowerAction::CopyAgainFrom(Offset(0)));
+}
+
+#[test]
 fn a_diverging_response_does_not_move_the_high_watermark() {
     let mut rig = Rig::new(vec![in_sync(0)]);
     let diverging = EpochEndOffset::default().with_epoch(2).with_end_offset(5);

@@ -101,6 +101,8 @@ pub enum FollowerAction {
     TruncateFullyAndStartAt(Offset),
     /// The same for a tiered log, with the epochs and producers of the records before that offset.
     StartAfterTiered(Box<TieredHistory>),
+    /// Restart at this offset and set nothing aside, because the leader has all of the records.
+    CopyAgainFrom(Offset),
     /// Keep these pending batches of another replica for a merge.
     AddPending {
         /// The batches.

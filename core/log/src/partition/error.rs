@@ -41,6 +41,12 @@ pub enum PartitionError {
         /// The log start offset.
         log_start: Offset,
     },
+    /// A follower lacks the first records of the log, which has all of the follower's.
+    #[error("the follower's log starts after the log start offset {log_start}")]
+    FollowerStartsLate {
+        /// The log start offset.
+        log_start: Offset,
+    },
     /// The records at the offset are corrupt on disk; later records can be read.
     #[error("offsets {from} to {} are corrupt on disk: resume at {next}", .next.0 - 1)]
     Damaged {
@@ -101,7 +107,9 @@ impl PartitionError {
             Self::NotLeader { .. } => ResponseError::NotLeaderOrFollower,
             Self::FencedLeaderEpoch { .. } => ResponseError::FencedLeaderEpoch,
             Self::UnknownLeaderEpoch { .. } => ResponseError::UnknownLeaderEpoch,
-            Self::OffsetOutOfRange { .. } => ResponseError::OffsetOutOfRange,
+            Self::OffsetOutOfRange { .. } | Self::FollowerStartsLate { .. } => {
+                ResponseError::OffsetOutOfRange
+            }
             Self::Damaged { .. } => ResponseError::CorruptMessage,
             Self::StorageError | Self::NoRoom => ResponseError::KafkaStorageError,
             Self::InvalidRequiredAcks => ResponseError::InvalidRequiredAcks,

@@ -250,7 +250,11 @@ pub(super) fn partition_response(
             },
             high_watermark: Offset::NONE,
             last_stable_offset: Offset::NONE,
-            log_start: Offset::NONE,
+            // With an error, this offset tells a follower that it need not keep its records.
+            log_start: match refusal {
+                PartitionError::FollowerStartsLate { log_start } => log_start,
+                _ => Offset::NONE,
+            },
             aborted: Some(Vec::new()),
             leader: leader_of(refusal, version),
             ..PartitionResponse::default()

@@ -18,6 +18,8 @@ pub enum TruncationReason {
     LostTail,
     /// The leader rejected the fetch offset or the log start offset as out of range.
     OutOfRange,
+    /// The log lacks the first records of the leader, which has all of this log's.
+    StartsAfterLeader,
     /// The log is empty, and its start offset is inside the first batch fetched.
     StartsInsideBatch,
     /// The leader has removed tombstones or markers that the log has not copied.
@@ -47,6 +49,9 @@ impl fmt::Display for TruncationReason {
             Self::Diverged => "it diverges from the leader's log",
             Self::LostTail => "its tail was lost, and those offsets are written again",
             Self::OutOfRange => "its end is outside the leader's log, or it lacks that log's start",
+            Self::StartsAfterLeader => {
+                "it is copied again, because the leader's log starts earlier"
+            }
             Self::StartsInsideBatch => "it is empty and starts inside the first fetched batch",
             Self::MissedTombstones => {
                 "it is copied again, because the leader has removed tombstones or transaction \
