@@ -27,6 +27,11 @@ const PARTITIONS_PER_REQUEST: usize = 1_000;
 /// After this many pages of groups with a timeout, the remaining groups are not waited for.
 const MAX_LATE_PAGES: usize = 2;
 
+/// About how many positions of groups a page of [`LagPages`] has. Each takes some 400 bytes.
+const POSITIONS_PER_PAGE: usize = 20_000;
+/// The fewest groups in such a page, so that one wide topic does not cost every group a round trip.
+const MIN_GROUPS_PER_PAGE: usize = 10;
+
 /// An offset for each partition.
 type Offsets = BTreeMap<TopicPartition, Offset>;
 
@@ -73,7 +78,7 @@ pub struct LagSample {
 }
 
 /// What to measure.
-#[derive(Debug)]
+#[derive(Clone, Copy, Debug)]
 pub struct LagQuery<'a> {
     /// The groups.
     pub groups: &'a [GroupDescription],
@@ -85,14 +90,61 @@ pub struct LagQuery<'a> {
     pub all_ends: bool,
 }
 
-impl LagQuery<'_> {
+/// Measures a few groups at a time, for a caller that need not hold the offsets of all at once.
+pub(crate) struct LagPages<'a> {
+    /// What is left to measure.
+    rest: Option<LagQuery<'a>>,
+    size: usize,
+    outages: Outages,
+}
+
+/// What has not answered, and so is not waited for again.
+#[derive(Default)]
+struct Outages {
+    late_pages: usize,
+    partitions: BTreeSet<TopicPartition>,
+}
+
+impl<'a> LagPages<'a> {
+    /// Measures the next groups. There is a first page even without groups.
+    pub(crate) async fn next(
+        &mut self,
+        admin: &Admin,
+    ) -> Result<Option<(&'a [GroupDescription], LagSample)>, ClientError> {
+        let Some(page) = self.split_off() else { return Ok(None) };
+        Ok(Some((page.groups, page.measure_despite(admin, &mut self.outages).await?)))
+    }
+
+    fn split_off(&mut self) -> Option<LagQuery<'a>> {
+        let query = self.rest?;
+        let (page, groups) = query.groups.split_at(self.size.min(query.groups.len()));
+        self.rest = (!groups.is_empty()).then_some(LagQuery { groups, all_ends: false, ..query });
+        Some(LagQuery { groups: page, ..query })
+    }
+}
+
+impl<'a> LagQuery<'a> {
+    pub(crate) fn pages(self) -> LagPages<'a> {
+        let widest = self.topics.iter().map(|it| it.partitions.len()).fold(1, usize::max);
+        let size = (POSITIONS_PER_PAGE / widest).clamp(MIN_GROUPS_PER_PAGE, GROUPS_PER_PAGE);
+        LagPages { rest: Some(self), size, outages: Outages::default() }
+    }
+
     /// Fetches the committed offsets and then the log ends. In the other order, a commit made in
     /// between would seem to lie beyond the end of the log.
     ///
     /// # Errors
     /// The client is closed. Offsets that cannot be fetched make the lag unknown instead.
     pub async fn measure(&self, admin: &Admin) -> Result<LagSample, ClientError> {
-        let samples = positions(admin, self.groups).await;
+        self.measure_despite(admin, &mut Outages::default()).await
+    }
+
+    async fn measure_despite(
+        &self,
+        admin: &Admin,
+        outages: &mut Outages,
+    ) -> Result<LagSample, ClientError> {
+        let samples = positions(admin, self.groups, &mut outages.late_pages).await;
         let consumed: Vec<_> =
             self.groups.iter().zip(&samples).map(|(group, it)| consumed(group, it)).collect();
         let wanted: BTreeSet<&TopicName> = consumed.iter().flatten().collect();
@@ -111,9 +163,11 @@ impl LagQuery<'_> {
                 partitions.entry(TopicName::clone(&name)).or_default().push(at);
             }
         }
+        led.retain(|at| !outages.partitions.contains(at));
         let consumed_and_led = led.iter().filter(|at| wanted.contains(&at.topic));
         let ends = offsets(admin, led.iter(), OffsetSpec::Latest).await?;
         let stable_ends = stable_offsets(admin, consumed_and_led).await?;
+        outages.partitions.extend(led.into_iter().filter(|at| !ends.contains_key(at)));
         let covered = consumed.iter().zip(&samples).map(|(topics, sample)| {
             let covered = topics.iter().filter_map(|it| partitions.get(it)).flatten();
             let position = |at: &TopicPartition| GroupPosition {
@@ -329,17 +383,21 @@ fn pages<T: Copy>(all: &BTreeMap<TopicPartition, T>) -> Vec<BTreeMap<TopicPartit
     all.chunks(PARTITIONS_PER_REQUEST).map(|page| page.iter().cloned().collect()).collect()
 }
 
-async fn positions(admin: &Admin, groups: &[GroupDescription]) -> Vec<GroupSample> {
-    let (mut all, mut late_pages) = (Vec::new(), 0);
+async fn positions(
+    admin: &Admin,
+    groups: &[GroupDescription],
+    late_pages: &mut usize,
+) -> Vec<GroupSample> {
+    let mut all = Vec::new();
     let late = Some(ClientError::TimedOut);
     for page in groups.chunks(GROUPS_PER_PAGE) {
-        if late_pages == MAX_LATE_PAGES {
+        if *late_pages == MAX_LATE_PAGES {
             all.extend(page.iter().map(|it| GroupSample { error: late.clone(), ..described(it) }));
             continue;
         }
         let found = join_all(page.iter().map(|group| position(admin, group))).await;
         let is_late = |it: &GroupSample| it.error.as_ref().is_some_and(ClientError::is_retriable);
-        late_pages += usize::from(found.iter().any(is_late));
+        *late_pages += usize::from(found.iter().any(is_late));
         all.extend(found);
     }
     all
@@ -401,4 +459,38 @@ async fn offsets_with(
         all.extend(page?.into_iter().filter_map(|(at, found)| Some((at, found.ok()??.offset))));
     }
     Ok(all)
+}
+
+#[cfg(test)]
+mod tests {
+    use ottla_client::admin::Node;
+
+    use super::*;
+
+    /// The number of groups in each page, and whether it fetches all log ends.
+    fn page_sizes(groups: usize, partitions: usize) -> Vec<(usize, bool)> {
+        let group = GroupDescription {
+            id: String::new(),
+            is_consumer: false,
+            state: String::new(),
+            protocol_type: String::new(),
+            assignor: String::new(),
+            epoch: None,
+            target_epoch: None,
+            coordinator: Node { id: -1, host: String::new(), port: 0 },
+            members: Vec::new(),
+        };
+        let mut topic = MetadataResponseTopic::default();
+        topic.partitions.resize_with(partitions, Default::default);
+        let (groups, topics, down) = (&vec![group; groups], &[topic], &BTreeSet::new());
+        let mut pages = LagQuery { groups, topics, down, all_ends: true }.pages();
+        std::iter::from_fn(|| pages.split_off()).map(|it| (it.groups.len(), it.all_ends)).collect()
+    }
+
+    #[test]
+    fn pages_cover_all_groups_and_are_smaller_for_wide_topics() {
+        assert_eq!(page_sizes(0, 0), [(0, true)]);
+        assert_eq!(page_sizes(400, 50), [(200, true), (200, false)]);
+        assert_eq!(page_sizes(45, 1_000), [(20, true), (20, false), (5, false)]);
+    }
 }

@@ -140,6 +140,16 @@ pub async fn take_of(
     transport: &dyn Transport,
     selection: Selection<'_>,
 ) -> Result<Sample, ClientError> {
+    take_reduced(admin, transport, selection, &mut |_| {}).await
+}
+
+/// Like [`take_of`], but lets `reduce` drop what it does not need of each page of groups.
+pub(crate) async fn take_reduced(
+    admin: &Admin,
+    transport: &dyn Transport,
+    selection: Selection<'_>,
+    reduce: &mut dyn FnMut(&mut LagSample),
+) -> Result<Sample, ClientError> {
     let Brokers { reached, unreachable } = brokers(admin, transport).await?;
     let quorum_lost = is_quorum_lost(admin).await;
     let topics = admin.list_topics().await?;
@@ -170,16 +180,24 @@ pub async fn take_of(
     let at = tokio::time::Instant::now().into_std();
     let all_ends = !matches!(selection, Selection::Only(_));
     let query = LagQuery { groups: &groups, topics: &topics, down: &health.down, all_ends };
-    let LagSample { mut groups, ends, stable_ends } = query.measure(admin).await?;
-    let denied = Some(ClientError::Refused(ResponseError::GroupAuthorizationFailed));
-    let denied = groups.extract_if(.., |_, group| group.error == denied).map(|(id, _)| id);
-    let hidden_groups: BTreeSet<_> = denied.chain(hidden_groups).collect();
+    let (mut pages, mut hidden_groups) = (query.pages(), BTreeSet::from_iter(hidden_groups));
+    let LagSample { mut groups, mut ends, mut stable_ends } = LagSample::default();
+    let mut queues = BTreeMap::new();
+    while let Some((_, mut page)) = pages.next(admin).await? {
+        let denied = Some(ClientError::Refused(ResponseError::GroupAuthorizationFailed));
+        let denied = page.groups.extract_if(.., |_, group| group.error == denied);
+        hidden_groups.extend(denied.map(|(id, _)| id));
+        queues.extend(queues::measure(admin, &page.groups, &topics, &|_, _| true).await);
+        reduce(&mut page);
+        groups.extend(page.groups);
+        ends.extend(page.ends);
+        stable_ends.extend(page.stable_ends);
+    }
     if !hidden_groups.is_empty() {
         let groups = counted(hidden_groups.len(), "group");
         health.omissions.push(format!("not listed: {groups} {NOT_DESCRIBABLE}"));
     }
     health.held_back = HeldBack::find(admin, &ends, &stable_ends).await;
-    let queues = queues::measure(admin, &groups, &topics, &|_, _| true).await;
     Ok(Sample { at, ends, stable_ends, health, groups, hidden_groups, queues, has_groups })
 }
 

@@ -5,13 +5,14 @@ use std::time::Duration;
 
 use ottla_client::admin::GroupFilter;
 use ottla_client::{Admin, ClientError, Transport};
-use ottla_coordinator::group::Lag;
+use ottla_coordinator::group::{Lag, LagOffsets};
 use ottla_log::storage::check::Severity;
 
 use super::report::Section;
 use crate::counted;
 use crate::groups::GroupType;
 use crate::hidden::NOT_DESCRIBABLE;
+use crate::lag::LagSample;
 use crate::sample::{self, Sample, Selection};
 
 /// A rebalance that is still in progress after this long is reported.
@@ -41,7 +42,7 @@ pub(super) async fn check(
     section.summary = counted(all.len(), "group");
     let mut visible = BTreeSet::new();
     if !all.is_empty() {
-        let first = sample::take(admin, transport).await?;
+        let first = take(admin, transport, Selection::All, None).await?;
         unchecked(&first, &mut section);
         ahead_of_logs(&first, &mut section);
         unknown_lag(&first, &mut section);
@@ -65,6 +66,31 @@ pub(super) async fn check(
         section.add(Severity::Warning, group.as_str(), what, advice);
     }
     Ok(section)
+}
+
+/// Takes a sample that does not grow with the groups' offsets. `first` is what it is compared with.
+async fn take(
+    admin: &Admin,
+    transport: &dyn Transport,
+    selection: Selection<'_>,
+    first: Option<&Sample>,
+) -> Result<Sample, ClientError> {
+    sample::take_reduced(admin, transport, selection, &mut |page| keep_examples(page, first)).await
+}
+
+/// Of a group's partitions in one topic that no check tells apart, keeps only the first.
+fn keep_examples(page: &mut LagSample, first: Option<&Sample>) {
+    for group in page.groups.values_mut() {
+        let mut seen = BTreeSet::new();
+        group.committed.retain(|at, offset| {
+            let is_beyond_end = page.ends.get(at).is_some_and(|end| *end < *offset);
+            let end = first.and_then(|it| it.stable_ends.get(at).copied());
+            let behind = Lag::of(LagOffsets { committed: Some(*offset), start: None, end });
+            seen.insert((at.topic.clone(), is_beyond_end, behind.value().map(i64::signum)))
+        });
+        let mut seen = BTreeSet::new();
+        group.partitions.retain(|at, it| it.lag.uncommitted > 0 && seen.insert(at.topic.clone()));
+    }
 }
 
 async fn rebalancing(admin: &Admin) -> Result<BTreeSet<String>, ClientError> {
@@ -93,7 +119,7 @@ async fn progress(
             break;
         }
         tokio::time::sleep(pause).await;
-        let now = sample::take_of(admin, transport, Selection::Only(&ids)).await?;
+        let now = take(admin, transport, Selection::Only(&ids), Some(first)).await?;
         suspects.retain(|id| falls_behind(id, first, &now));
         silent.retain(|id| uncommitted_topic(id, &now).is_some());
         last = Some(now);
@@ -218,6 +244,32 @@ mod tests {
         assert!(falls_behind("g", &first, &look(9_000, 2_000)));
         assert!(!falls_behind("g", &first, &look(5_000, 1_000)), "no new records");
         assert!(!falls_behind("g", &first, &look(11_000, 6_000)), "its next commit is due");
+    }
+
+    #[test]
+    fn a_reduced_sample_is_small_and_gives_the_same_findings() {
+        let look = |committed: &[(i32, i64)], first: Option<&Sample>| {
+            let ends =
+                Vec::from_iter((0..50).map(|at| (at, if first.is_some() { 20 } else { 10 })));
+            let mut sample = sample::example(Instant::now().into_std(), &ends, committed);
+            let (groups, ends) = (sample.groups, sample.ends.clone());
+            let mut page = LagSample { groups, ends, ..LagSample::default() };
+            keep_examples(&mut page, first);
+            sample.groups = page.groups;
+            let group = sample.groups.get_mut("g").unwrap();
+            assert!(group.committed.len() + group.partitions.len() <= 2);
+            group.members = 1;
+            sample
+        };
+        let all_but = |odd| Vec::from_iter((0..50).map(|at| (at, if at == 30 { odd } else { 10 })));
+        let first = look(&all_but(11), None);
+        let mut section = Section::new("groups");
+        ahead_of_logs(&first, &mut section);
+        assert_eq!(section.findings.len(), 1);
+        assert!(falls_behind("g", &first, &look(&all_but(9), Some(&first))));
+        assert!(!falls_behind("g", &first, &look(&all_but(10), Some(&first))));
+        assert_eq!(uncommitted_topic("g", &look(&[], None)), Some("t"));
+        assert_eq!(uncommitted_topic("g", &look(&[(30, 1)], None)), None);
     }
 
     #[test]

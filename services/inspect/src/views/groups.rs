@@ -82,13 +82,13 @@ impl Viewer {
         listed.sort_by(|a, b| a.group_id.cmp(&b.group_id));
         let mut groups = groups::describe_listed(&self.admin, &listed).await?.groups;
         groups.retain(|group| !groups::is_of_connect_workers(group));
-        Ok(self.measure_groups(groups).await?.into_iter().map(|it| it.summary).collect())
+        self.measure_groups(&groups, |group| group.summary).await
     }
 
     /// Describes one group.
     pub async fn group(&self, id: &str) -> Result<Group, Error> {
         let described = self.describe_group(id).await?;
-        self.measure_groups(vec![described]).await?.pop().ok_or_else(|| missing(id))
+        self.measure_groups(&[described], |group| group).await?.pop().ok_or_else(|| missing(id))
     }
 
     pub(super) async fn describe_group(&self, id: &str) -> Result<GroupDescription, Error> {
@@ -97,29 +97,36 @@ impl Viewer {
         found.filter(|group| group.state != "Dead").ok_or_else(|| missing(id))
     }
 
-    async fn measure_groups(&self, groups: Vec<GroupDescription>) -> Result<Vec<Group>, Error> {
+    /// Holds only a page of groups in full, and of the others what `keep` returns.
+    async fn measure_groups<T>(
+        &self,
+        groups: &[GroupDescription],
+        keep: fn(Group) -> T,
+    ) -> Result<Vec<T>, Error> {
         let topics = self.admin.list_topics().await?;
         let down = crate::sample::brokers(&self.admin, &*self.transport).await?.unreachable;
-        let query = LagQuery { groups: &groups, topics: &topics, down: &down, all_ends: false };
-        let lag = query.measure(&self.admin).await?;
-        let mut queues = queues::measure(&self.admin, &lag.groups, &topics, &*self.may).await;
-        let deadline = Instant::now() + AGE_BUDGET;
-        let mut measured = Vec::new();
-        for group in groups {
-            let Some(sample) = lag.groups.get(&group.id) else { continue };
-            let mut written = BTreeMap::new();
-            let mut held_back = None;
-            if Instant::now() < deadline {
-                let consumed = sample.partitions.keys();
-                let stable_ends =
-                    consumed.filter_map(|at| Some((at.clone(), *lag.stable_ends.get(at)?)));
-                held_back = self.held_back(&lag.ends, stable_ends.collect()).await;
-                let search = timeout_at(deadline, sample.oldest_unconsumed(&self.admin));
-                written = search.await.unwrap_or_default();
+        let mut pages = LagQuery { groups, topics: &topics, down: &down, all_ends: false }.pages();
+        let (mut measured, mut age_budget) = (Vec::new(), AGE_BUDGET);
+        while let Some((groups, lag)) = pages.next(&self.admin).await? {
+            let mut queues = queues::measure(&self.admin, &lag.groups, &topics, &*self.may).await;
+            let deadline = Instant::now() + age_budget;
+            for group in groups {
+                let Some(sample) = lag.groups.get(&group.id) else { continue };
+                let mut written = BTreeMap::new();
+                let mut held_back = None;
+                if Instant::now() < deadline {
+                    let consumed = sample.partitions.keys();
+                    let stable_ends =
+                        consumed.filter_map(|at| Some((at.clone(), *lag.stable_ends.get(at)?)));
+                    held_back = self.held_back(&lag.ends, stable_ends.collect()).await;
+                    let search = timeout_at(deadline, sample.oldest_unconsumed(&self.admin));
+                    written = search.await.unwrap_or_default();
+                }
+                let partitions = partitions(group, sample, &lag.stable_ends, &written);
+                let queue = queues.remove(&group.id);
+                measured.push(keep(summarise(group.clone(), sample, partitions, queue, held_back)));
             }
-            let partitions = partitions(&group, sample, &lag.stable_ends, &written);
-            let queue = queues.remove(&group.id);
-            measured.push(summarise(group, sample, partitions, queue, held_back));
+            age_budget = deadline.saturating_duration_since(Instant::now());
         }
         Ok(measured)
     }
