@@ -111,6 +111,14 @@ pub fn measure<T>(parse: impl FnOnce() -> T) -> (T, usize) {
     (parse(), PEAK.get())
 }
 
+/// Runs another kind of parser on the schema parsers' stack, so that it need not reserve its own.
+/// `None` if no thread could be started.
+pub fn borrow_large_stack<T: Send + 'static>(
+    parse: impl FnOnce() -> T + Send + 'static,
+) -> Option<T> {
+    PARSERS.run(parse)
+}
+
 /// Continues this thread's work on another, because a parser may need more stack than it has.
 pub(crate) fn on_large_stack<T: Send + 'static>(
     parse: impl FnOnce() -> Result<T> + Send + 'static,

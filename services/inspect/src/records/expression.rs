@@ -4,12 +4,14 @@
 //! record's own lists. A deadline interrupts it.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::panic::catch_unwind;
 use std::sync::{Arc, LazyLock};
 use std::{fmt, io};
 
 use cel::common::ast::{CallExpr, ComprehensionExpr, EntryExpr, Expr, LiteralValue, operators};
 use cel::objects::Map;
 use cel::{Context, Env, IdedExpr, Value};
+use ottla_schema::budget::borrow_large_stack;
 use ottla_schema::{check_memory, json_memory, parse_value};
 use regex::{Regex, RegexBuilder};
 use serde::de::{Deserializer, IgnoredAny, MapAccess, Visitor};
@@ -19,9 +21,6 @@ use tokio::time::Instant;
 const MAX_BYTES: usize = 2048;
 const MAX_NESTING: u16 = 12;
 const MAX_DEPTH: usize = 24;
-/// The generated parser recurses with large frames, and overflows the usual 2 MiB within the limits
-/// above. Only the pages that it touches take memory.
-const PARSER_STACK_BYTES: usize = 64 << 20;
 const MAX_PATTERN_BYTES: usize = 1 << 20;
 const VARIABLES: [&str; 6] = ["key", "value", "headers", "partition", "offset", "timestamp"];
 const TYPES: [&str; 9] =
@@ -49,15 +48,15 @@ impl Expression {
         if text.len() > MAX_BYTES {
             return Err(invalid(format!("it is longer than {MAX_BYTES} bytes")));
         }
-        // One parser at a time, because `RLIMIT_DATA` counts its whole stack.
+        // One parser at a time, because `RLIMIT_DATA` counts the whole stack of each thread.
         static TURN: parking_lot::Mutex<()> = parking_lot::Mutex::new(());
         let _turn = TURN.lock();
-        std::thread::scope(|scope| {
-            let thread = std::thread::Builder::new().stack_size(PARSER_STACK_BYTES);
-            let thread = thread.spawn_scoped(scope, || Self::compile(text));
-            let parsed = thread?.join();
-            parsed.unwrap_or_else(|_| Err("it cannot be parsed".to_owned())).map_err(invalid)
-        })
+        // The generated parser has large frames: without optimisation, the deepest filter takes
+        // a little more than the usual 2 MiB.
+        let text = text.to_owned();
+        let parsed = borrow_large_stack(move || catch_unwind(|| Self::compile(&text)).ok())
+            .ok_or_else(|| io::Error::other("this node cannot start a parser's thread"))?;
+        parsed.unwrap_or_else(|| Err("it cannot be parsed".to_owned())).map_err(invalid)
     }
 
     pub(super) fn tree(&self) -> &IdedExpr {
