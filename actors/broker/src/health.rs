@@ -7,13 +7,16 @@ use std::time::Duration;
 use futures_util::future::{join_all, join3};
 use ottla_balancer::{Config, Mode};
 use ottla_config::MAX_EXPIRED_BYTES;
+use ottla_coordinator::group::OffsetMemory;
 use ottla_log::storage::names::is_stray_dir;
+use ottla_metadata::acl::Acls;
 use ottla_metadata::reports::ProblemSeverity::{Error, Note, Warning};
 use ottla_metadata::reports::{ProblemKind, ProblemSeverity, ReportedProblem};
 use ottla_metadata::{CORDONED_LOG_DIRS, MetadataImage, is_internal_topic};
 use ottla_runtime::{blocking, monotonic_ms, sleep, timeout};
 use ottla_wire::base::{BrokerId, LeaderEpoch, TopicPartition};
 
+use crate::budgets;
 use crate::node::Node;
 use crate::partition::KeptJobs;
 use crate::storage::StorageDir;
@@ -138,6 +141,7 @@ impl<'a> Findings<'a> {
     fn of(node: &'a Node) -> Self {
         let image = node.image.load();
         let mut findings = Self { node, led: Vec::new(), problems: node.backup.problems() };
+        findings.full_memory(&image);
         if !image.broker(node.broker_id).is_some_and(|it| it.has_broker_role()) {
             return findings;
         }
@@ -231,6 +235,29 @@ impl<'a> Findings<'a> {
             );
             self.add(Warning, ProblemKind::QueueFull, &what, &advice);
         }
+    }
+
+    /// Says what holds the memory, for each budget of which three quarters are used.
+    fn full_memory(&mut self, image: &MetadataImage) {
+        let node = self.node;
+        let mut check = |holder: &str, used: u64, limit: u64, then: &str, advice: &str| {
+            if used > 0 && used >= limit / 4 * 3 {
+                let [used, limit] = [used, limit].map(|bytes| bytes.div_ceil(1 << 20));
+                let what = format!("holds {used} MiB of {holder}: at {limit} MiB, {then}");
+                self.add(Warning, ProblemKind::MemoryFull, &what, advice);
+            }
+        };
+        let (groups, ids) = (node.groups.memory(), node.transactions.view());
+        let (used, limit) = (groups.used() as u64, groups.limit() as u64);
+        check("groups and offsets", used, limit, "new groups are refused", OffsetMemory::REMEDY);
+        let advice = "reuse ids, lower transactional.id.expiration.ms, or raise \
+                      ottla.transactional.id.memory.bytes";
+        check("transactional ids", ids.id_bytes, ids.max_id_bytes, "new ids are refused", advice);
+        let (used, limit) = (image.acls().bytes() as u64, budgets::acls() as u64);
+        check("ACLs", used, limit, "new ACLs are refused", Acls::REMEDY);
+        let (used, limit) = (node.shares.memory_bytes(), budgets::queues(&node.dynamic.load()));
+        let advice = "finish or delete waiting jobs, or raise ottla.share.memory.bytes";
+        check("unfinished jobs", used as u64, limit as u64, "later jobs are held up", advice);
     }
 
     fn paused_copy(&mut self, dir: &StorageDir, image: &MetadataImage) {

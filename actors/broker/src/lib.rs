@@ -9,6 +9,7 @@ pub mod access;
 pub mod backup;
 mod balancer;
 pub mod broker;
+mod budgets;
 mod capped_list;
 pub mod changes;
 pub mod cleaner;

@@ -95,6 +95,7 @@ const MODULES: [Layers; 5] = [
         path: "crate::",
         modules: &[
             "os",
+            "budgets",
             "capped_list",
             "changes",
             "throttle",

@@ -326,6 +326,7 @@ impl Startup {
         log_panics();
         self.progress.set(StartupProgress::LOADING);
         let files = ottla_runtime::raise_file_limit();
+        crate::budgets::warn_of_low_data_limit();
         let joins = found.cluster.as_ref().is_some_and(|it| it.is_formed);
         let opened = dirs::open_all(Arc::clone(&settings), Arc::clone(&disk), clock.clone(), found);
         let mut opened = opened.await?;

@@ -168,7 +168,9 @@ impl Command {
             Self::AlterPartitions(alterations) => respond(alter_partitions(image, alterations)),
             Self::AlterScram(changes) => respond(alter_scram(image, changes)),
             Self::UpdateFeatures(updates) => respond(update_features(image, basis.voters, updates)),
-            Self::CreateAcls(acls) => respond(create_acls(image, acls, context.rng)),
+            Self::CreateAcls(acls) => {
+                respond(create_acls(image, acls, crate::budgets::acls(), context.rng))
+            }
             Self::DeleteAcls(filters) => respond(delete_acls(image, filters)),
             Self::AlterQuotas { changes, validate_only } => {
                 respond(alter_quotas(changes, *validate_only))

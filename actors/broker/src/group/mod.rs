@@ -16,7 +16,8 @@ use kafka_protocol::error::ResponseError;
 use kafka_protocol::messages::list_groups_response::ListedGroup;
 use log_starts::LogStarts;
 use ottla_coordinator::group::{
-    Call, Caller, DeletedTopic, GroupCoordinator, GroupView, Request, Response, TopicChange,
+    Call, Caller, DeletedTopic, GroupCoordinator, GroupView, OffsetMemory, Request, Response,
+    TopicChange,
 };
 use ottla_metadata::{ImageDelta, MetadataImage};
 use ottla_wire::base::BrokerId;
@@ -87,6 +88,11 @@ impl GroupsHandle {
     /// The log start offsets that the coordinators know and want.
     pub(crate) fn log_starts(&self) -> &LogStarts {
         &self.0.service().log_starts
+    }
+
+    /// The memory of the groups and their offsets.
+    pub(crate) fn memory(&self) -> &OffsetMemory {
+        &self.0.service().offset_memory
     }
 
     /// Returns the offsets topic partitions that are coordinated here.

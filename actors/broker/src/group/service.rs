@@ -31,10 +31,9 @@ pub(super) struct GroupService {
 
 impl Default for GroupService {
     fn default() -> Self {
-        let bytes = ottla_runtime::fit_memory_limit(usize::MAX, 4);
         Self {
-            member_memory: MemberMemory::at_most(bytes),
-            offset_memory: OffsetMemory::at_most(bytes / 2),
+            member_memory: MemberMemory::at_most(ottla_runtime::fit_memory_limit(usize::MAX, 4)),
+            offset_memory: OffsetMemory::at_most(crate::budgets::groups()),
             log_starts: Arc::default(),
             persister: None,
             topic_names: Arc::default(),

@@ -1,7 +1,7 @@
 //! This broker's share sessions and share partitions: starts their actors, and routes to them.
 
 use std::sync::Arc;
-use std::sync::atomic::AtomicUsize;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use kafka_protocol::error::ResponseError;
@@ -103,6 +103,11 @@ impl Shares {
 
     pub(super) fn persister(&self) -> &Persister {
         &self.0.persister
+    }
+
+    /// The bytes that all share partitions use.
+    pub(crate) fn memory_bytes(&self) -> usize {
+        self.0.memory.load(Ordering::Relaxed)
     }
 
     pub(super) fn memory_share(&self) -> MemoryShare {

@@ -231,7 +231,7 @@ impl SharePartitionActor {
         let overrides = image.group_config(&self.env.key.group);
         self.env.config = ShareConfig::of(&settings, &overrides);
         self.env.dead_letter_owner = overrides.get(DEAD_LETTER_OWNER).cloned();
-        self.env.memory_budget = settings.ottla_share_memory_bytes.try_into().unwrap_or(usize::MAX);
+        self.env.memory_budget = crate::budgets::queues(&settings);
         self.env.slot = Slot {
             index: live_brokers(&image).filter(|id| *id < host.broker_id).count(),
             count: live_brokers(&image).count(),

@@ -35,6 +35,10 @@ pub struct TransactionsView {
     pub ids: u64,
     /// Those of them whose transaction is ongoing or waits for markers.
     pub open: u64,
+    /// The estimated memory of those ids.
+    pub id_bytes: u64,
+    /// The budget for it.
+    pub max_id_bytes: u64,
     /// The markers that are not committed yet.
     pub pending_markers: u64,
     /// How long the oldest of them has been pending.
@@ -105,6 +109,8 @@ impl TransactionsHandle {
             timed_out: counts.timed_out,
             ids: counts.ids,
             open: counts.open,
+            id_bytes: counts.id_bytes,
+            max_id_bytes: counts.max_id_bytes,
             pending_markers: service.backlog.markers(),
             oldest_pending_marker: service.backlog.oldest(),
         }

@@ -69,14 +69,14 @@ impl Service for TransactionService {
         let (settings, image) = (&host.settings, host.image.load());
         let millis = |value: i32| u64::from(value.unsigned_abs());
         let partitions = image.topic(TRANSACTION_STATE).map_or(1, |it| it.partitions.len().max(1));
-        let memory = usize::try_from(settings.ottla_transactional_id_memory_bytes);
+        let memory = crate::budgets::transactional_ids(settings);
         let settings = TransactionSettings {
             max_timeout_ms: settings.transaction_max_timeout_ms,
             id_expiration_ms: millis(settings.transactional_id_expiration_ms),
             expiration_check_interval_ms: millis(
                 settings.transaction_remove_expired_transaction_cleanup_interval_ms,
             ),
-            id_memory_bytes: memory.unwrap_or(usize::MAX) / partitions,
+            id_memory_bytes: memory / partitions,
             max_batch_bytes: self.max_batch_bytes(&image),
             min_unrotated_producer_id: image.min_unrotated_producer_id(),
             min_producer_id: image.min_producer_id(),

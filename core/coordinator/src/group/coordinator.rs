@@ -155,7 +155,7 @@ impl GroupCoordinator {
         self
     }
 
-    /// Makes the coordinator count its offsets against a shared budget.
+    /// Makes the coordinator count its groups and offsets against a shared budget.
     #[must_use]
     pub fn with_offset_memory(mut self, memory: OffsetMemory) -> Self {
         self.offset_memory = memory;
@@ -351,16 +351,19 @@ impl Coordinator for GroupCoordinator {
             }
             GroupRecord::Unknown(record) => self.replay_other(record),
         }
+        self.count_memory();
     }
 
     fn replay_marker(&mut self, marker: &Marker) {
         for (key, offset) in self.pending_offsets.end(marker.producer_id, marker.commit) {
             self.offsets.put(key, offset);
         }
+        self.count_memory();
     }
 
     /// Restores each group from its stored generation. Member sessions start now.
     fn on_loaded(&mut self, now: Tick, out: &mut Outputs) {
+        self.offset_memory.warn_if_short(now);
         let ids: Vec<GroupId> = self.groups.keys().cloned().collect();
         for id in &ids {
             if let Some(group) = self.groups.get_mut(id) {

@@ -9,7 +9,8 @@ use std::sync::Arc;
 use ottla_wire::base::{Bug, COPIED_OFFSET_EPOCH, Tick, TopicId, TopicName};
 
 use super::coordinator::Timer;
-use super::offsets::tombstone;
+use super::offset_memory::GROUP_BYTES;
+use super::offsets::{OFFSET_BYTES, tombstone};
 use super::state::Group;
 use super::writes::Completion;
 use super::{
@@ -47,8 +48,8 @@ impl GroupCoordinator {
     /// The groups whose offsets no longer outlast the retention, because the broker has too many.
     /// Those that have committed nothing for the longest time come first.
     fn groups_beyond_budget(&mut self, now: Tick) -> BTreeSet<GroupId> {
-        let partitions = self.offsets.by_group.values().flat_map(BTreeMap::values);
-        let mut excess = self.offset_memory.update(partitions.map(BTreeMap::len).sum());
+        self.count_memory();
+        let mut excess = self.offset_memory.excess();
         let mut evicted = BTreeSet::new();
         if excess == 0 {
             return evicted;
@@ -61,7 +62,10 @@ impl GroupCoordinator {
             if excess == 0 {
                 break;
             }
-            excess = excess.saturating_sub(self.expired(now, id, true).0.len());
+            excess = excess.saturating_sub(match self.expired(now, id, true) {
+                (_, true) => GROUP_BYTES + self.offsets.bytes_of(id),
+                (expired, false) => expired.len() * OFFSET_BYTES,
+            });
             evicted.insert(Arc::clone(id));
         }
         evicted

@@ -75,7 +75,8 @@ impl GroupCoordinator {
             return reject_join(out, waiter, &request.member_id, error);
         }
         let joining = Joining::new(caller, &request, waiter);
-        if let Err(error) = self.take_over_id(&joining, out) {
+        let checked = self.check_memory_for(now, &joining.group);
+        if let Err(error) = checked.and_then(|()| self.take_over_id(&joining, out)) {
             return reject_join(out, waiter, &joining.member, error);
         }
         let group = Arc::clone(&joining.group);

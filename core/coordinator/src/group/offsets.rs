@@ -42,6 +42,12 @@ const MAX_COMMIT_BYTES: usize = 256 << 20;
 /// older record format, whose strings have an `i16` length.
 const MAX_EXPIRING_METADATA_BYTES: usize = i16::MAX as usize;
 
+/// The memory of an offset without its metadata.
+pub(super) const OFFSET_BYTES: usize = 165;
+/// The memory of the first node of a group's map of topics, and of a topic's map of partitions.
+const TOPICS_BYTES: usize = 550;
+const PARTITIONS_BYTES: usize = 750;
+
 /// The offsets of one group, by topic and partition.
 pub(super) type GroupOffsets = BTreeMap<TopicName, BTreeMap<i32, CommittedOffset>>;
 
@@ -49,9 +55,22 @@ pub(super) type GroupOffsets = BTreeMap<TopicName, BTreeMap<i32, CommittedOffset
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(super) struct Offsets {
     pub(super) by_group: BTreeMap<GroupId, GroupOffsets>,
+    bytes: usize,
 }
 
 impl Offsets {
+    /// The estimated memory of all offsets.
+    pub(super) fn bytes(&self) -> usize {
+        self.bytes
+    }
+
+    /// Counts the part of [`Self::bytes`] that belongs to one group.
+    pub(super) fn bytes_of(&self, group: &str) -> usize {
+        let Some(topics) = self.of_group(group) else { return 0 };
+        let offsets = topics.values().flat_map(BTreeMap::values).map(CommittedOffset::bytes);
+        group_bytes(group) + topics.keys().map(|it| topic_bytes(it)).chain(offsets).sum::<usize>()
+    }
+
     pub(super) fn of_group(&self, group: &str) -> Option<&GroupOffsets> {
         self.by_group.get(group)
     }
@@ -61,19 +80,29 @@ impl Offsets {
     }
 
     pub(super) fn put(&mut self, key: OffsetKey, offset: CommittedOffset) {
-        let partitions = self.by_group.entry(key.group).or_default().entry(key.topic).or_default();
-        partitions.insert(key.partition, offset);
+        let topics = self.by_group.entry(key.group).or_insert_with_key(|group| {
+            self.bytes += group_bytes(group);
+            BTreeMap::new()
+        });
+        let partitions = topics.entry(key.topic).or_insert_with_key(|topic| {
+            self.bytes += topic_bytes(topic);
+            BTreeMap::new()
+        });
+        self.bytes += offset.bytes();
+        self.bytes -= partitions.insert(key.partition, offset).map_or(0, |old| old.bytes());
     }
 
     pub(super) fn remove(&mut self, key: &OffsetKey) {
         let Some(topics) = self.by_group.get_mut(&key.group) else { return };
         let Some(partitions) = topics.get_mut(&key.topic) else { return };
-        partitions.remove(&key.partition);
+        self.bytes -= partitions.remove(&key.partition).map_or(0, |old| old.bytes());
         if partitions.is_empty() {
             topics.remove(&key.topic);
+            self.bytes -= topic_bytes(&key.topic);
         }
         if topics.is_empty() {
             self.by_group.remove(&key.group);
+            self.bytes -= group_bytes(&key.group);
         }
     }
 
@@ -93,6 +122,15 @@ impl Offsets {
             })
         })
     }
+}
+
+/// The group itself has a second copy of the id.
+fn group_bytes(id: &str) -> usize {
+    TOPICS_BYTES + 2 * id.len()
+}
+
+fn topic_bytes(name: &str) -> usize {
+    PARTITIONS_BYTES + name.len()
 }
 
 impl GroupCoordinator {
@@ -118,7 +156,8 @@ impl GroupCoordinator {
         waiter: Waiter,
         out: &mut Outputs,
     ) {
-        if let Err(error) = self.check_commit(caller, request, transaction.is_some()) {
+        let checked = self.check_commit(caller, request, transaction.is_some());
+        if let Err(error) = checked.and_then(|()| self.check_memory_for(now, &request.group_id)) {
             return out.reply(waiter, Response::Commit(commit_error(request, error)));
         }
         let id: GroupId = Arc::from(request.group_id.as_str());
@@ -389,6 +428,10 @@ impl GroupCoordinator {
 }
 
 impl CommittedOffset {
+    fn bytes(&self) -> usize {
+        OFFSET_BYTES + self.metadata.len()
+    }
+
     /// Whether the offset was committed for this topic id, not for an older topic of the same name.
     pub(super) fn is_of(&self, topic_id: TopicId) -> bool {
         self.topic_id.is_nil() || topic_id.is_nil() || self.topic_id == topic_id

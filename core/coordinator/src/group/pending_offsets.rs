@@ -10,6 +10,9 @@ use ottla_wire::base::{Offset, ProducerId, TopicName};
 
 use super::{CommittedOffset, GroupId, OffsetKey};
 
+/// The memory of a key in both maps, with the first allocation for its entries.
+const KEY_BYTES: usize = 600;
+
 /// One transaction's offset for a key.
 #[derive(Clone, Debug, PartialEq)]
 struct Pending {
@@ -29,6 +32,11 @@ pub(super) struct PendingOffsets {
 }
 
 impl PendingOffsets {
+    /// The estimated memory.
+    pub(super) fn bytes(&self) -> usize {
+        self.by_key.len() * KEY_BYTES
+    }
+
     pub(super) fn put(
         &mut self,
         producer: ProducerId,

@@ -29,6 +29,9 @@ impl GroupCoordinator {
         for id in self.offsets.by_group.keys().chain(pending) {
             assert!(self.type_of(id).is_some(), "the offsets of {id} have no group");
         }
+        let bytes: usize = self.offsets.by_group.keys().map(|id| self.offsets.bytes_of(id)).sum();
+        assert_eq!(bytes, self.offsets.bytes(), "the memory of offsets is miscounted");
+        visited += self.offsets.by_group.values().flatten().map(|it| it.1.len()).sum::<usize>();
         visited
     }
 

@@ -128,6 +128,7 @@ impl TransactionCoordinator {
     /// Creates a coordinator without ids, which counts in `stats`.
     #[must_use]
     pub fn new(settings: TransactionSettings, stats: Arc<TransactionStats>) -> Self {
+        adjust(&stats.max_id_bytes, 0, settings.id_memory_bytes);
         Self {
             settings,
             stats,
@@ -251,7 +252,7 @@ impl Coordinator for TransactionCoordinator {
         if let Some(transaction) = &transaction {
             self.commit_ranges.replay(transaction, bounds);
         }
-        let (ids, open) = (self.entries.len(), self.open.len());
+        let (ids, open, bytes) = (self.entries.len(), self.open.len(), self.id_bytes);
         if let Some(it) = transaction.as_ref().filter(|it| it.state.is_open()) {
             let is_legacy = may_be_legacy && it.version == TransactionVersion::V1;
             let new = || OpenTransaction { is_legacy, ..OpenTransaction::default() };
@@ -291,6 +292,7 @@ impl Coordinator for TransactionCoordinator {
         }
         adjust(&self.stats.ids, ids, self.entries.len());
         adjust(&self.stats.open, open, self.open.len());
+        adjust(&self.stats.id_bytes, bytes, self.id_bytes);
     }
 
     fn on_loaded(&mut self, now: Tick, out: &mut Outbox<Self>) {
@@ -381,6 +383,8 @@ impl Drop for TransactionCoordinator {
     fn drop(&mut self) {
         adjust(&self.stats.ids, self.entries.len(), 0);
         adjust(&self.stats.open, self.open.len(), 0);
+        adjust(&self.stats.id_bytes, self.id_bytes, 0);
+        adjust(&self.stats.max_id_bytes, self.settings.id_memory_bytes, 0);
     }
 }
 

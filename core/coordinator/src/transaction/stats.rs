@@ -11,6 +11,8 @@ pub struct TransactionStats {
     pub(super) timed_out: AtomicU64,
     pub(super) ids: AtomicU64,
     pub(super) open: AtomicU64,
+    pub(super) id_bytes: AtomicU64,
+    pub(super) max_id_bytes: AtomicU64,
 }
 
 /// A reading of [`TransactionStats`].
@@ -26,6 +28,10 @@ pub struct TransactionCounts {
     pub ids: u64,
     /// Those of them with a transaction that is ongoing or waits for markers.
     pub open: u64,
+    /// The estimated memory of the ids.
+    pub id_bytes: u64,
+    /// The sum of the coordinators' budgets for it.
+    pub max_id_bytes: u64,
 }
 
 impl TransactionStats {
@@ -38,6 +44,8 @@ impl TransactionStats {
             timed_out: self.timed_out.load(Relaxed),
             ids: self.ids.load(Relaxed),
             open: self.open.load(Relaxed),
+            id_bytes: self.id_bytes.load(Relaxed),
+            max_id_bytes: self.max_id_bytes.load(Relaxed),
         }
     }
 }

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use kafka_protocol::error::ResponseError;
 
 use super::binding::{Acl, AclFilter};
+use super::store::Acls;
 use crate::{ApiError, Decision, MetadataImage, MetadataRecord, RandomSource};
 
 /// The most ACLs that one request may create or delete, as in Kafka.
@@ -23,10 +24,11 @@ fn too_many() -> ApiError {
     ApiError::new(ResponseError::InvalidRequest, text)
 }
 
-/// Creates those of `acls` that do not exist.
+/// Creates those of `acls` that do not exist, unless all ACLs would then exceed `max_bytes`.
 pub fn create_acls(
     image: &MetadataImage,
     acls: &[Acl],
+    max_bytes: usize,
     rng: &mut dyn RandomSource,
 ) -> Decision<Result<(), ApiError>> {
     let bytes = acls.iter().map(|it| it.name.len() + it.principal.len() + it.host.len());
@@ -36,8 +38,15 @@ pub fn create_acls(
     };
     let distinct: BTreeSet<&Acl> = acls.iter().filter(|_| response.is_ok()).collect();
     let is_new = |acl: &&Acl| image.acls().matching(&AclFilter::exactly(acl)).is_empty();
+    let new = Vec::from_iter(distinct.into_iter().filter(is_new));
+    let added: usize = new.iter().map(|acl| acl.bytes()).sum();
+    if added > max_bytes.saturating_sub(image.acls().bytes()) {
+        let text = format!("all ACLs may take {} MiB: {}", max_bytes >> 20, Acls::REMEDY);
+        let response = Err(ApiError::new(ResponseError::PolicyViolation, text));
+        return Decision { records: Vec::new(), response };
+    }
     let record = |acl: &Acl| MetadataRecord::Acl { id: rng.topic_id(), acl: Arc::new(acl.clone()) };
-    Decision { records: distinct.into_iter().filter(is_new).map(record).collect(), response }
+    Decision { records: new.into_iter().map(record).collect(), response }
 }
 
 /// Deletes the ACLs that any of `filters` selects, and returns those of each filter.

@@ -40,6 +40,11 @@ impl Hosts {
 }
 
 impl Acl {
+    /// The estimated memory in the index, where most ACLs have a map of principals of their own.
+    pub(super) fn bytes(&self) -> usize {
+        1_500 + 2 * (self.name.len() + self.principal.len()) + self.host.len()
+    }
+
     /// Whether any client can have the ACL's host, which a host name cannot be.
     #[must_use]
     pub fn has_usable_host(&self) -> bool {
@@ -73,13 +78,24 @@ struct Patterns {
 pub struct Acls {
     by_id: SharedMap<Uuid, Arc<Acl>>,
     index: BTreeMap<(ResourceKind, PatternType), Arc<Patterns>>,
+    bytes: usize,
 }
 
 impl Acls {
+    /// What frees their memory, for messages.
+    pub const REMEDY: &str =
+        "delete unused ACLs, replace many by a prefixed one, or raise the nodes' memory limit";
+
     /// The number of ACLs.
     #[must_use]
     pub fn count(&self) -> usize {
         self.by_id.size()
+    }
+
+    /// Their estimated memory.
+    #[must_use]
+    pub fn bytes(&self) -> usize {
+        self.bytes
     }
 
     pub(crate) fn contains(&self, id: Uuid) -> bool {
@@ -88,6 +104,7 @@ impl Acls {
 
     pub(crate) fn insert(&mut self, id: Uuid, acl: Arc<Acl>) {
         self.remove(id);
+        self.bytes += acl.bytes();
         let patterns = Arc::make_mut(self.index.entry((acl.kind, acl.pattern)).or_default());
         if patterns.by_name.get(acl.name.as_str()).is_none() {
             patterns.by_name.insert_mut(acl.name.as_str().into(), Arc::default());
@@ -106,6 +123,7 @@ impl Acls {
         const INDEXED: &str = "every ACL is indexed";
         let Some(acl) = self.by_id.get(&id).cloned() else { return };
         self.by_id.remove_mut(&id);
+        self.bytes -= acl.bytes();
         let (name, key) = (acl.name.as_str(), (acl.kind, acl.pattern));
         let patterns = Arc::make_mut(self.index.get_mut(&key).expect(INDEXED));
         let rules = Arc::make_mut(patterns.by_name.get_mut(name).expect(INDEXED));

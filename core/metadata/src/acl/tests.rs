@@ -43,7 +43,7 @@ fn allows(authorizer: &Authorizer, rules: &str, operation: Operation) -> bool {
 }
 
 fn created(image: &MetadataImage, acls: &[Acl]) -> MetadataImage {
-    image.apply(&create_acls(image, acls, &mut FixedRng::default()).records).unwrap().0
+    image.apply(&create_acls(image, acls, usize::MAX, &mut FixedRng::default()).records).unwrap().0
 }
 
 #[test]
@@ -170,16 +170,28 @@ fn changes_are_idempotent_and_bounded() {
     let (one, rng) = (acl("Allow User:a * Read t"), &mut FixedRng::default());
     let twice = [one.clone(), one];
     let image = created(&MetadataImage::default(), &twice);
-    assert_eq!((image.acls().count(), create_acls(&image, &twice, rng).records.len()), (1, 0));
+    let again = create_acls(&image, &twice, usize::MAX, rng);
+    assert_eq!((image.acls().count(), again.records.len()), (1, 0));
 
     let deleted = delete_acls(&image, &[AclFilter::default(), AclFilter::exactly(&twice[0])]);
     assert_eq!((deleted.records.len(), deleted.response.unwrap().concat().len()), (1, 2));
     assert_eq!(image.apply(&deleted.records).unwrap().0, MetadataImage::default());
 
     let many: Vec<_> = (0..10_001).map(|n| acl(&format!("Allow User:a * Read t{n}"))).collect();
-    assert!(create_acls(&image, &many, rng).response.is_err());
+    assert!(create_acls(&image, &many, usize::MAX, rng).response.is_err());
     let refused = delete_acls(&image, &vec![AclFilter::default(); 10_001]);
     assert!(refused.records.is_empty() && refused.response.is_err());
+}
+
+#[test]
+fn only_new_acls_are_refused_beyond_the_memory_budget() {
+    let [old, new] = ["a", "b"].map(|name| [acl(&format!("Allow User:a * Read {name}"))]);
+    let (image, rng) = (created(&MetadataImage::default(), &old), &mut FixedRng::default());
+    let both = 2 * image.acls().bytes();
+    assert_eq!(create_acls(&image, &new, both, rng).records.len(), 1);
+    let refused = create_acls(&image, &new, both - 1, rng);
+    assert!(refused.records.is_empty() && refused.response.is_err());
+    assert!(create_acls(&image, &old, 0, rng).response.is_ok());
 }
 
 #[test]

@@ -77,6 +77,8 @@ pub enum ProblemKind {
     DiskFull,
     /// A queue is near the limit of what it keeps beyond the retention, or has reached it.
     QueueFull,
+    /// Groups, transactional ids, ACLs or queues are near their memory budget, or have reached it.
+    MemoryFull,
     /// The broker does not serve partitions that it leads.
     NotServing,
     /// A move, a mirror or a recovery waits for disk space.
@@ -101,6 +103,7 @@ impl ProblemKind {
             Self::LostRecords => "lost_records",
             Self::DiskFull => "disk_full",
             Self::QueueFull => "queue_full",
+            Self::MemoryFull => "memory_full",
             Self::NotServing => "not_serving",
             Self::CopyPaused => "copy_paused",
             Self::SetAside => "set_aside",

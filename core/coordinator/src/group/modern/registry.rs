@@ -15,7 +15,7 @@ use crate::group::coordinator::Timer;
 use crate::group::member_memory::Reservation;
 use crate::group::{
     EncodedRecord, EngineRun, GroupCoordinator, GroupId, GroupRecord, GroupType, MemberMemory,
-    Outputs, Response,
+    OffsetMemory, Outputs, Response,
 };
 use crate::runtime::{Coordinator, Origin, Sequence, Waiter};
 
@@ -109,6 +109,10 @@ impl GroupCoordinator {
         let is_new = self.type_of(id) != Some(K::TYPE);
         if is_new {
             self.check_creation(id, K::TYPE, entry)?;
+            self.check_memory_for(now, id).map_err(|error| {
+                let remedy = OffsetMemory::REMEDY;
+                Rejection::new(error, format!("There is no memory for another group: {remedy}."))
+            })?;
             let mut group = Group::<K>::new(Arc::from(id));
             group.request_rebalance();
             self.modern.insert(Arc::clone(&group.id), Slot::new(group, &self.held));
@@ -219,6 +223,7 @@ impl GroupCoordinator {
         records.extend(successor);
         self.last_removal = out.log_applied(records);
         self.keep_for_offsets(id);
+        self.count_memory();
     }
 
     /// Removes a group with its offsets. It must have no pending writes.

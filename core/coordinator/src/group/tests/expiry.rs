@@ -41,7 +41,7 @@ fn a_retention_that_was_set_also_applies_within_the_log() {
 #[test]
 fn beyond_the_memory_budget_the_oldest_of_the_outlasting_offsets_go() {
     let mut harness = Harness::new();
-    harness.machine_mut().offset_memory = crate::group::OffsetMemory::at_most(400);
+    harness.machine_mut().offset_memory = crate::group::OffsetMemory::at_most(10_000);
     harness.cluster.set_log_start("t", 0);
     let groups = |harness: &Harness| {
         let views = harness.machine().scan_groups(None, 100);

@@ -9,6 +9,7 @@ mod failures;
 mod joining;
 mod loading;
 mod member_memory;
+mod offset_memory;
 mod offsets;
 mod partitioning;
 mod pauses;

@@ -110,6 +110,8 @@ fn new_ids_are_rejected_beyond_the_memory_budget_until_others_expire() {
         h.producer(init(id, None));
     }
     h.rejects(init("c", None), E::PolicyViolation);
+    let counts = h.stats.read();
+    assert!(counts.id_bytes > 500 && counts.max_id_bytes == 600, "{counts:?}");
     h.advance(EXPIRATION_MS + 1_000);
     h.producer(init("c", None));
 }

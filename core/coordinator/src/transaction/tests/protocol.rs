@@ -19,8 +19,10 @@ fn version_1_keeps_the_epoch_and_version_2_bumps_it() {
             assert_eq!(*markers.partitions, partitions(&[0, 1, 2]));
             assert_eq!(h.state(), completed);
             let (committed, aborted) = (u64::from(commit), u64::from(!commit));
-            let counts = TransactionCounts { committed, aborted, timed_out: 0, ids: 1, open: 0 };
-            assert_eq!(h.stats.read(), counts);
+            let read = h.stats.read();
+            let counts =
+                TransactionCounts { committed, aborted, timed_out: 0, ids: 1, open: 0, ..read };
+            assert_eq!(read, counts);
         }
     }
 }
