@@ -31,7 +31,7 @@ impl StorageActor {
         if msg.plan.checks_only {
             return self.read(msg, None);
         }
-        let Some((mut msg, loaded)) = self.read_ahead.claim(msg) else { return };
+        let Some((msg, loaded)) = self.read_ahead.claim(msg) else { return };
         let Some(slot) = self.slots.get_mut(msg.log) else { return self.read_unopened(msg) };
         if let Some(range) = loaded
             && slot.log.accept_read_ahead(now(), msg.start, &range)
@@ -41,9 +41,7 @@ impl StorageActor {
         // If the check for uncached data fails, read anyway: the read hits the same error and
         // handles it.
         let cold = slot.log.cold_read(now(), msg.start, msg.max_bytes, self.appending);
-        let Ok(cold) = cold else { return self.read(msg, None) };
-        msg.max_bytes = cold.max_bytes;
-        let Some(range) = cold.range else { return self.read(msg, None) };
+        let Ok(Some(range)) = cold else { return self.read(msg, None) };
         self.handles.used(msg.log, &mut self.slots);
         self.push_job(Job::Prefetch(range, Box::new(msg)));
     }

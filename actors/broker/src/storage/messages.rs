@@ -168,7 +168,7 @@ pub(crate) struct ReadLog {
     pub last_fetched_epoch: LeaderEpoch,
     /// The maximum bytes to read.
     pub max_bytes: u32,
-    /// What `max_bytes` was before any reduction that keeps this read from delaying others.
+    /// What `max_bytes` was before it was reduced to the bytes that were loaded ahead.
     pub requested_bytes: u32,
     /// Whether the storage actor has found that this read continues a recent direct read.
     pub is_sequential: bool,

@@ -19,8 +19,7 @@ pub(crate) const HUGE_PAGES: mm::Advice = mm::Advice::LinuxHugepage;
 /// The advice that returns pages to the system.
 pub(crate) const RELEASE_PAGES: mm::Advice = mm::Advice::LinuxDontNeed;
 
-/// The size of one direct read, bounded so that other I/O on the device does not wait long. A short
-/// fetch response of old records usually takes one such read.
+/// The size of one direct read, bounded so that other I/O on the device does not wait long.
 const DIRECT_CHUNK: usize = 384 * 1024;
 
 pub(crate) fn advise_huge_pages(memory: &MmapMut) {

@@ -108,9 +108,9 @@ pub use log::repair::{
     ScrubStep, Supply, Wanted,
 };
 pub use log::{
-    AppendActivity, Appended, CleanedSegment, ColdRange, ColdRead, DeleteJob, FlushJob, Flushed,
-    JournalJob, Log, LogEnv, LogState, NextRead, OpenLog, Recovery, RecoveryProgress, ReplaceError,
-    ReplaceJob, Replaced, Replacement, Retired, ScanDecision, ScanJob, ScanResult, SegmentInfo,
+    AppendActivity, Appended, CleanedSegment, ColdRange, DeleteJob, FlushJob, Flushed, JournalJob,
+    Log, LogEnv, LogState, NextRead, OpenLog, Recovery, RecoveryProgress, ReplaceError, ReplaceJob,
+    Replaced, Replacement, Retired, ScanDecision, ScanJob, ScanResult, SegmentInfo,
     SegmentSnapshot, SegmentTimestamps, SegmentWriter, Truncation, TruncationReason, WriteBackJob,
 };
 pub use metadata::{

@@ -16,8 +16,8 @@ const SLACK_DIVISOR: u32 = 8;
 /// The most by which one round lowers the expected size of a read. A round therefore has at most so
 /// many times the partitions of the one before.
 const MAX_DECLINE: u32 = 4;
-/// The expected size falls only after so many short reads in a row. Reads are short on some cores
-/// and long on others, so the few of a small round say little about the next ones.
+/// The expected size falls only after so many short reads in a row. Reads are short in some logs
+/// and long in others, so the few of a small round say little about the next ones.
 const MIN_SAMPLE: usize = 8;
 
 /// The part of a response that reads may still fill.
@@ -95,7 +95,7 @@ pub(super) struct Rounds {
     /// The number of leading partitions whose bytes `room` has counted.
     counted: usize,
     /// The most bytes to expect of one read. It falls if reads return less than expected, as they
-    /// do without an estimate, or from the disk while the broker appends.
+    /// do without an estimate, or at the end of a segment.
     ceiling: u32,
     /// The last round's reads that were expected to return all they may, with those bytes.
     at_limit: Vec<(usize, u32)>,

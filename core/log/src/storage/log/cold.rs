@@ -1,4 +1,8 @@
 //! Cold reads: data that is not in the page cache is first loaded on a thread that may block.
+//!
+//! That thread loads the whole read, in steps that keep the device queue short. The read itself is
+//! never shortened: a limit on it would be a limit per round trip, and a distant reader would never
+//! catch up.
 
 use std::io;
 use std::ops::Range;
@@ -26,10 +30,6 @@ const SLACK: u64 = 16 * 1024;
 const READ_AHEAD: u64 = 1024 * 1024;
 /// Shorter reads go through the page cache, where read-ahead benefits the reads that follow.
 const MIN_DIRECT_BYTES: u64 = 256 * 1024;
-/// The maximum size of a fetch that must read from the disk while the same thread is serving
-/// appends, unless its first batch is larger. Consumers of old records then advance in small steps,
-/// and no append waits behind a long read.
-const STEP: u32 = 256 * 1024;
 /// For this long after a direct I/O read, reads that start at or before its offset go through the
 /// page cache.
 const RECENT_MS: u64 = 10_000;
@@ -55,6 +55,8 @@ pub struct ColdRange {
     is_index: bool,
     /// Whether the range may be read with direct I/O.
     direct: bool,
+    /// The most bytes after the range that the kernel is asked to prefetch, all at once.
+    read_ahead: u64,
     stamp: Stamp,
     buffer: Option<Arc<BufferedFile>>,
     /// The read, if the range is much longer.
@@ -88,16 +90,6 @@ impl AppendActivity {
     pub(crate) fn is_recent(&self, now: Tick) -> bool {
         self.at_ms.is_some_and(|then| now.monotonic_ms.saturating_sub(then) < IDLE_MS)
     }
-}
-
-/// The plan for a read that may have to go to the disk.
-#[derive(Debug)]
-pub struct ColdRead {
-    /// The maximum bytes to read. It is less than requested if appends are going on, so that they
-    /// do not wait behind a long read from the disk.
-    pub max_bytes: u32,
-    /// The range to load into memory first, if any.
-    pub range: Option<ColdRange>,
 }
 
 /// The read that would continue a direct read.
@@ -191,7 +183,7 @@ impl ColdRange {
             at += read as u64;
         }
         if !self.is_index {
-            self.file.will_need(self.end, READ_AHEAD.min(self.end - self.position));
+            self.file.will_need(self.end, self.read_ahead.min(self.end - self.position));
         }
         Ok(())
     }
@@ -238,6 +230,7 @@ impl ColdRange {
             stamp: self.stamp.clone(),
             is_index: false,
             direct: false,
+            read_ahead: self.read_ahead,
             buffer: None,
             wanted: None,
         })
@@ -263,8 +256,7 @@ impl Log {
     /// Returns what must be loaded from the disk before a read from `start` can be served without
     /// blocking: first the offset index and then, on the next call, the records. Reads of the
     /// newest batches need no loading and no system call, if the log was just written to.
-    /// While appends are going on (`appending`), the read is shortened if part of it is not in
-    /// memory.
+    /// While appends are going on (`appending`), only one step is prefetched beyond the read.
     ///
     /// # Errors
     /// Fails if a segment or index file cannot be read.
@@ -274,29 +266,25 @@ impl Log {
         start: Offset,
         max_bytes: u32,
         appending: AppendActivity,
-    ) -> Result<ColdRead, StorageError> {
-        let warm = ColdRead { max_bytes, range: None };
+    ) -> Result<Option<ColdRange>, StorageError> {
         let is_just_written = self.active.is_recent(start)
             && self.appended_ms.is_some_and(|it| now.monotonic_ms.saturating_sub(it) < CACHED_MS);
         if start < self.log_start || start >= self.next_offset || is_just_written {
-            return Ok(warm);
+            return Ok(None);
         }
-        let range = self.range_of(start, max_bytes)?;
+        let mut range = self.range_of(start, max_bytes)?;
         if range.is_index {
-            return Ok(ColdRead { max_bytes, range: Some(range) });
+            return Ok(Some(range));
         }
         let reads = self.direct_reads.as_ref().filter(|_| self.allows_direct_io(now, &range));
         let is_sequential = reads.is_some_and(|it| it.continues(now.monotonic_ms, start, &range));
         if !is_sequential && !range.is_cold() {
-            return Ok(warm);
+            return Ok(None);
         }
-        if max_bytes <= STEP || !appending.is_recent(now) {
-            return Ok(ColdRead { max_bytes, range: Some(self.choose_io_mode(now, start, range)) });
+        if appending.is_recent(now) {
+            range.read_ahead = CHUNK as u64;
         }
-        let range = self.range_of(start, STEP)?;
-        let is_cold = is_sequential || range.is_cold();
-        let range = is_cold.then(|| self.choose_io_mode(now, start, range));
-        Ok(ColdRead { max_bytes: STEP, range })
+        Ok(Some(self.choose_io_mode(now, start, range)))
     }
 
     /// Plans the read of up to `max_bytes` after `served`, if both are direct reads of one segment.
@@ -352,6 +340,7 @@ impl Log {
                 base,
                 is_index: false,
                 direct: false,
+                read_ahead: READ_AHEAD,
                 stamp: stamp.clone(),
                 buffer: None,
                 wanted: None,

@@ -12,6 +12,9 @@ use super::*;
 use crate::storage::TruncationReason::Diverged;
 use crate::storage::{BatchMeta, DirHealth, LogConfig, LogEnv, RealDisk};
 
+/// The size of a read that is just long enough for direct I/O.
+const STEP: u32 = 256 * 1024;
+
 /// A file of zeros that becomes resident once it has been read.
 #[derive(Debug)]
 struct Slow {
@@ -19,11 +22,13 @@ struct Slow {
     front: u64,
     resident: AtomicBool,
     read: AtomicU64,
+    /// The most bytes that one call has asked of the device.
+    longest: AtomicU64,
 }
 
 impl Slow {
     fn new(front: u64) -> Arc<Self> {
-        Arc::new(Self { front, resident: AtomicBool::new(false), read: AtomicU64::new(0) })
+        Arc::new(Self { front, resident: false.into(), read: 0.into(), longest: 0.into() })
     }
 }
 
@@ -31,6 +36,7 @@ impl DiskFile for Slow {
     fn read_at(&self, buf: &mut [u8], position: u64) -> io::Result<usize> {
         let count = buf.len().min(usize::try_from(self.len()? - position).unwrap());
         self.read.fetch_add(count as u64, Ordering::Relaxed);
+        self.longest.fetch_max(count as u64, Ordering::Relaxed);
         self.resident.store(true, Ordering::Relaxed);
         Ok(count)
     }
@@ -55,6 +61,10 @@ impl DiskFile for Slow {
         None
     }
 
+    fn will_need(&self, _: u64, len: u64) {
+        self.longest.fetch_max(len, Ordering::Relaxed);
+    }
+
     fn is_resident(&self, position: u64) -> bool {
         position < self.front || self.resident.load(Ordering::Relaxed)
     }
@@ -70,6 +80,7 @@ fn range(file: Arc<dyn DiskFile>, position: u64, end: u64) -> ColdRange {
         base,
         is_index: false,
         direct: false,
+        read_ahead: READ_AHEAD,
         stamp,
         buffer: None,
         wanted: None,
@@ -307,19 +318,19 @@ fn the_last_batches_of_an_idle_log_may_have_been_evicted() {
     log.active.replace_file(Some(Slow::new(0)));
     let mut range_after = |ms: u64| {
         let now = Tick { monotonic_ms: Tick::at(1).monotonic_ms + ms, ..Tick::at(1) };
-        log.cold_read(now, Offset(3), 1_000, AppendActivity::default()).unwrap().range
+        log.cold_read(now, Offset(3), 1_000, AppendActivity::default()).unwrap()
     };
     assert!(range_after(CACHED_MS - 1).is_none());
     assert!(range_after(CACHED_MS).is_some_and(|range| !range.is_index));
 }
 
 #[test]
-fn cold_reads_are_small_during_appends() {
+fn a_cold_read_is_loaded_whole_and_during_appends_in_small_steps() {
     let dir = tempfile::tempdir().unwrap();
     let mut log = empty(dir.path(), 1_000_000);
     append(&mut log, 90, &[7; 5_000]);
     let index = log.cold_read(Tick::at(1), Offset(0), 1 << 20, AppendActivity::default()).unwrap();
-    let mut index = index.range.unwrap();
+    let mut index = index.unwrap();
     index.warm().unwrap();
     assert!(log.warmed(&index));
     let second = Tick { monotonic_ms: IDLE_MS, ..Tick::at(1) };
@@ -327,22 +338,19 @@ fn cold_reads_are_small_during_appends() {
     busy.note(Tick { monotonic_ms: 1, ..second });
     assert!(busy.is_recent(second) && !idle.is_recent(second));
     assert!(!busy.is_recent(Tick { monotonic_ms: 1 + IDLE_MS, ..second }));
-    let mut ask = |front, max_bytes, appending| {
-        log.closed.front_mut().unwrap().replace_file(Some(Slow::new(front)));
-        let read = log.cold_read(second, Offset(0), max_bytes, appending).unwrap();
-        (read.max_bytes, read.range.map(|range| range.end))
+    let mut load = |front, appending| {
+        let file = Slow::new(front);
+        log.closed.front_mut().unwrap().replace_file(Some(file.clone()));
+        if let Some(mut range) = log.cold_read(second, Offset(0), 1 << 20, appending).unwrap() {
+            range.warm().unwrap();
+        }
+        (file.read.load(Ordering::Relaxed), file.longest.load(Ordering::Relaxed))
     };
-    let (most, end) = ask(0, 1 << 20, idle);
-    assert!(most == 1 << 20 && end.unwrap() > 900_000);
-    let (most, end) = ask(0, 1 << 20, busy);
-    assert!(most == STEP && end.unwrap() < 400_000);
-    // A range that is fully in the page cache is read in full. If only its start is cached, a
-    // shortened read is served at once, with nothing to load.
-    assert_eq!(ask(1_000_000, 1 << 20, busy), (1 << 20, None));
-    assert_eq!(ask(400_000, 1 << 20, busy), (STEP, None));
-    // A small request is not shortened.
-    let (most, end) = ask(0, 1_000, busy);
-    assert!(most == 1_000 && end.is_some());
+    let (whole, _) = load(0, idle);
+    assert!(whole > 900_000);
+    assert_eq!(load(0, busy), (whole, CHUNK as u64));
+    assert_eq!(load(400_000, busy), (whole, CHUNK as u64), "only its start is cached");
+    assert_eq!(load(1_000_000, busy), (0, 0));
 }
 
 #[test]

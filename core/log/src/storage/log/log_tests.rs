@@ -174,7 +174,7 @@ fn each_byte_is_handed_to_the_disk_once_but_for_the_last_page() {
 }
 
 fn cold(log: &mut Log, start: Offset) -> Option<ColdRange> {
-    log.cold_read(Tick::at(1), start, 1000, AppendActivity::default()).unwrap().range
+    log.cold_read(Tick::at(1), start, 1000, AppendActivity::default()).unwrap()
 }
 
 #[test]

@@ -6,7 +6,7 @@ use super::AppendInfo;
 use super::{PartitionLog, StorageError};
 use crate::partition::TransactionChange;
 use crate::storage::WrittenBatch;
-use crate::storage::{AppendActivity, ColdRange, ColdRead, LogSlice, NextRead};
+use crate::storage::{AppendActivity, ColdRange, LogSlice, NextRead};
 
 /// The result of a read.
 #[derive(Debug)]
@@ -125,7 +125,7 @@ impl PartitionLog {
         start: Offset,
         max_bytes: u32,
         appending: AppendActivity,
-    ) -> Result<ColdRead, StorageError> {
+    ) -> Result<Option<ColdRange>, StorageError> {
         self.log.cold_read(now, start, max_bytes, appending)
     }
 
