@@ -288,7 +288,11 @@ impl Mover {
         let response: ReadReply = response.await;
         let expired = response.as_ref().ok().and_then(|read| read.expired);
         copy.set_late_writes_start(response.as_ref().ok().and_then(|it| it.late_writes_start));
+        let log_start = response.as_ref().map_or(Offset::ZERO, |read| read.log_start);
         let (found, records, limit) = match response {
+            Ok(read) if copy.starts_after(log_start) => {
+                (Found::OutOfRange(log_start), None, read.limit)
+            }
             Ok(read) => match read.diverging {
                 Some((epoch, end)) => (Found::Diverging(epoch, end), None, read.limit),
                 None => (Found::Records, read.records, read.limit),
@@ -319,13 +323,13 @@ impl Mover {
         }
         let change = progress.on_found(found);
         let changed = self.on_worker(move |_| {
-            let changed = apply_change(&mut copy, change, records, expired);
+            let changed = apply_change(&mut copy, change, records, expired, log_start);
             (copy, changed)
         });
         let (copy, changed) = changed.await?;
         if changed.is_ok() && change == Change::Append {
             // If the log has lost its tail, its end offset lies beyond the last record.
-            progress.on_appended(bytes.into(), copy.end() >= limit || bytes == 0);
+            progress.on_appended(bytes.into(), if bytes == 0 { 0 } else { copy.lag(limit) });
         }
         self.relocation.set_progress(copy.bytes(), copy.end(), limit);
         self.copy = Some(Copying { copy, to, progress });
@@ -441,6 +445,7 @@ fn apply_change(
     change: Change,
     records: Option<LogSlice>,
     expired: Option<Expired>,
+    log_start: Offset,
 ) -> Result<(), StorageError> {
     if records.is_some() && !copy.accepts(now(), expired)? {
         return Ok(());
@@ -450,7 +455,9 @@ fn apply_change(
         let path = copy.path().to_owned();
         StorageError::Io { action: "read records for the future replica", path, source }
     })?;
-    copy.change(now(), change, &records)
+    copy.change(now(), change, &records)?;
+    // After a truncation, only the next read confirms that the remaining records match.
+    if change == Change::Append { copy.follow_log_start(log_start) } else { Ok(()) }
 }
 
 #[cfg(test)]

@@ -9,8 +9,9 @@ use uuid::Uuid;
 use super::Change;
 use crate::storage::TruncationReason::{FutureReplica, StartsInsideBatch};
 use crate::storage::{
-    Expired, LogConfig, LogDir, LogRead, LogState, OpenLog, PartitionLog, PartitionLogRules,
-    RecoveryProgress, StorageError, names, read_partition_metadata, write_partition_metadata,
+    DeleteJob, Expired, LogConfig, LogDir, LogRead, LogState, OpenLog, PartitionLog,
+    PartitionLogRules, RecoveryProgress, StorageError, names, read_partition_metadata,
+    write_partition_metadata,
 };
 
 /// The read size for copying the last records just before the future replica replaces the current
@@ -72,11 +73,13 @@ impl FutureLog {
         let is_new = found.is_none();
         let fresh = || dir.path().join(names::future_dir(partition, unique));
         let path = found.unwrap_or_else(fresh);
+        // Only the current log knows what the bucket has by now, and nobody reads this one's files.
+        let config = LogConfig { tiered: None, file_delete_delay_ms: 0, ..(*config).clone() };
         let open = OpenLog {
             env: dir.env().clone(),
             dir: &path,
             partition: partition.clone(),
-            config,
+            config: Arc::new(config),
             state: LogState { lost_power: dir.lost_power(), ..LogState::default() },
             now,
             progress: &RecoveryProgress::default(),
@@ -95,6 +98,27 @@ impl FutureLog {
     #[must_use]
     pub fn end(&self) -> Offset {
         self.log.log().log_end_offset()
+    }
+
+    /// The number of offsets from the future replica's end to `end`.
+    #[must_use]
+    pub fn lag(&self, end: Offset) -> u64 {
+        u64::try_from(end.0 - self.end().0).unwrap_or(0)
+    }
+
+    /// Whether the future replica lacks the first records of a log that starts at `start`, and has
+    /// to begin again. A power loss or a truncation can lower a log start offset that it followed.
+    #[must_use]
+    pub fn starts_after(&self, start: Offset) -> bool {
+        self.log.log().log_start_offset() > start
+    }
+
+    /// Follows the current log's start offset. The next [`Self::sync`] deletes the segments below.
+    ///
+    /// # Errors
+    /// Fails on a log directory error.
+    pub fn follow_log_start(&mut self, start: Offset) -> Result<(), StorageError> {
+        self.log.advance_log_start(start.min(self.end())).map(drop)
     }
 
     /// The leader epoch of the last record; -1 if there is none.
@@ -168,16 +192,19 @@ impl FutureLog {
         }
     }
 
-    /// Flushes the future replica.
+    /// Flushes the future replica, and deletes its segments below the log start offset. That has to
+    /// wait for a flush, which makes the state of their producers durable.
     ///
     /// # Errors
-    /// Fails if the flush fails, which takes the directory offline.
+    /// Fails on a log directory error. A failed flush takes the directory offline.
     pub fn sync(&mut self, now: Tick) -> Result<(), StorageError> {
         if let Some(job) = self.log.take_flush_job(now)? {
             let upto = job.run()?;
             self.log.flushed(upto);
         }
-        Ok(())
+        // With this limit, the retention settings delete nothing that the current log still has.
+        self.log.apply_retention(now, self.log.log().log_start_offset())?;
+        self.log.take_deletions(now).map_or(Ok(()), DeleteJob::run)
     }
 
     /// Makes this future replica the partition's current log: copies the remaining records from
@@ -194,6 +221,10 @@ impl FutureLog {
         high_watermark: Option<Offset>,
         now: Tick,
     ) -> Result<(), StorageError> {
+        let start = log.log().log_start_offset();
+        if self.starts_after(start) {
+            self.change(now, Change::TruncateFully(start), &[])?;
+        }
         // Read at least once: a log that was truncated may have grown to the same end again.
         let mut has_read = false;
         while !has_read || self.end() != log.log().log_end_offset() {
@@ -222,7 +253,8 @@ impl FutureLog {
             };
             self.change(now, change, &[])?;
         }
-        self.log.advance_log_start(log.log().log_start_offset())?;
+        let own_start = self.log.advance_log_start(start)?;
+        assert_eq!(own_start, start, "a future replica starts where the log that it replaces does");
         self.log.inherit_compacted_end(log)?;
         self.log.inherit_tiered_history(log)?;
         if let Some(job) = self.log.close(now)? {

@@ -126,7 +126,8 @@ fn catch_up(copy: &mut FutureLog, log: &mut PartitionLog) {
                 let change = progress.on_found(found);
                 copy.change(Tick::at(1), change, &records).expect("changed");
                 if change == Change::Append {
-                    progress.on_appended(records.len() as u64, copy.end() >= end);
+                    copy.follow_log_start(log.log().log_start_offset()).expect("followed");
+                    progress.on_appended(records.len() as u64, copy.lag(end));
                 }
             }
         }
@@ -190,6 +191,57 @@ fn a_future_log_replaces_a_growing_log() {
     // An idempotent producer continues with its next sequence number.
     append(&mut new, 2, 23..24);
     assert_eq!(new.log().log_end_offset(), Offset(48));
+}
+
+#[test]
+fn a_future_log_deletes_only_what_its_source_has_deleted() {
+    let disk = CrashDisk::new();
+    let dirs = dirs(&disk);
+    let mut log = original(&dirs[0], 40);
+    // The settings may have changed since the future replica was opened.
+    let tiered = Some(TieredRange { start: Offset::ZERO, end: Offset(2) });
+    let config = Arc::new(LogConfig { retention_bytes: 1, tiered, ..(*config()).clone() });
+    let spec = FutureLogSpec { partition: &partition(), topic_id: TOPIC, config, rules: rules() };
+    let mut copy = FutureLog::open(&dirs[1], spec, None, Tick::at(1), Uuid::nil()).expect("opens");
+    catch_up(&mut copy, &mut log);
+    let whole = copy.bytes();
+    assert_eq!(whole, log.log().size_in_bytes());
+    log.advance_log_start(Offset(61)).expect("moved");
+    catch_up(&mut copy, &mut log);
+    assert!(copy.bytes() < whole / 2);
+    let files = disk.list(copy.path()).expect("listed");
+    let segments = files.iter().filter(|file| file.name.contains(".log"));
+    assert_eq!(segments.count(), copy.log.log().segment_count());
+    copy.promote(&mut log, &dirs[0], None, Tick::at(1)).expect("taken");
+    assert_eq!(offsets(&mut open(&dirs[1])), offsets(&mut log));
+}
+
+#[test]
+fn a_move_keeps_the_records_whose_deletion_a_power_loss_has_undone() {
+    for call in 0.. {
+        for survival in [Survival::Written, Survival::Synced, Survival::Random(call)] {
+            let disk = CrashDisk::new();
+            let before = dirs(&disk);
+            let mut log = original(&before[0], 30);
+            let job = log.take_flush_job(Tick::at(1)).expect("a job").expect("unsynced records");
+            log.flushed(job.run().expect("synced"));
+            let mut copy = begin(&before[1], None);
+            catch_up(&mut copy, &mut log);
+            copy.follow_log_start(Offset(50)).expect("followed");
+            disk.fault_at(disk.calls() + call, Fault::PowerLoss);
+            let is_done = copy.sync(Tick::at(1)).is_ok();
+
+            let after = dirs(&disk.restart(survival));
+            let (_, path) = after[1].take_futures().pop().expect("a future replica");
+            let copy = begin(&after[1], Some(path));
+            copy.promote(&mut open(&after[0]), &after[0], None, Tick::at(1)).expect("taken");
+            let whole: Vec<i64> = (0..30).map(|at| at * 2).collect();
+            assert_eq!(offsets(&mut open(&after[1])), whole, "call {call}, {survival:?}");
+            if is_done {
+                return;
+            }
+        }
+    }
 }
 
 #[test]

@@ -3,12 +3,20 @@
 
 use ottla_wire::base::{LeaderEpoch, Offset};
 
-/// The most unsynced bytes that a future replica may have when it replaces the current log. Appends
-/// are paused while those bytes are synced.
-const MAX_UNSYNCED_AT_SWAP: u64 = 1 << 20;
+/// With no more unsynced bytes than this, a future replica that has caught up replaces the current
+/// log at once. Appends are paused while those bytes are synced.
+const SHORT_PAUSE_BYTES: u64 = 1 << 20;
 
-/// The unsynced bytes beyond which the future replica is flushed while catching up.
+/// How often a future replica that has caught up is flushed to shorten that pause. A busy log grows
+/// during each flush, so further rounds would leave just as much.
+const MAX_FINAL_SYNCS: u32 = 3;
+
+/// The unsynced bytes beyond which the future replica is flushed while catching up, at first.
 const SYNC_THRESHOLD: u64 = 16 << 20;
+
+/// How often that threshold may double. It does whenever the lag has not shrunk from one flush to
+/// the next: nothing is copied during a flush, and a slow one may let in more than the threshold.
+const MAX_DOUBLINGS: u32 = 4;
 
 /// The result of reading the current log from the future replica's log end offset.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -48,27 +56,39 @@ pub enum Next {
 /// taking appends.
 ///
 /// Appends are paused while the future replica replaces the current log. To keep that pause short,
-/// nearly all of the future replica must be flushed beforehand.
+/// the future replica is flushed beforehand, but only a few times: the move must not need an idle
+/// moment.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct MoveProgress {
     unsynced: u64,
     caught_up: bool,
+    /// The offsets that the future replica lacked after the last append.
+    lag: u64,
+    /// What `lag` was at the last flush.
+    synced_lag: Option<u64>,
+    /// How often [`SYNC_THRESHOLD`] has doubled.
+    doublings: u32,
+    /// The flushes that began when the future replica had caught up.
+    final_syncs: u32,
 }
 
 impl MoveProgress {
     /// Creates the state for a new or resumed future replica, none of which is known to be durable.
     #[must_use]
     pub fn new() -> Self {
-        Self { unsynced: SYNC_THRESHOLD, caught_up: false }
+        Self { unsynced: SYNC_THRESHOLD, ..Self::default() }
     }
 
     /// Returns the next step.
     #[must_use]
     pub fn next(&self) -> Next {
-        match *self {
-            Self { unsynced, caught_up: true } if unsynced <= MAX_UNSYNCED_AT_SWAP => Next::Swap,
-            Self { unsynced, caught_up } if caught_up || unsynced > SYNC_THRESHOLD => Next::Sync,
-            _ => Next::Read,
+        let may_swap = self.unsynced <= SHORT_PAUSE_BYTES || self.final_syncs >= MAX_FINAL_SYNCS;
+        if self.caught_up && may_swap {
+            Next::Swap
+        } else if self.caught_up || self.unsynced > SYNC_THRESHOLD << self.doublings {
+            Next::Sync
+        } else {
+            Next::Read
         }
     }
 
@@ -83,16 +103,21 @@ impl MoveProgress {
         }
     }
 
-    /// Records that `bytes` were appended. `has_all` is whether that reached the log end offset as
-    /// of the read.
-    pub fn on_appended(&mut self, bytes: u64, has_all: bool) {
+    /// Records that `bytes` were appended, after which `lag` offsets were left up to the log end
+    /// offset as of the read.
+    pub fn on_appended(&mut self, bytes: u64, lag: u64) {
         self.unsynced += bytes;
-        self.caught_up = has_all;
+        (self.lag, self.caught_up) = (lag, lag == 0);
     }
 
     /// Records a completed flush. The current log may have grown meanwhile.
     pub fn on_synced(&mut self) {
-        *self = Self::default();
+        if self.caught_up {
+            self.final_syncs += 1;
+        } else if self.synced_lag.is_some_and(|before| self.lag >= before) {
+            self.doublings = MAX_DOUBLINGS.min(self.doublings + 1);
+        }
+        (self.unsynced, self.caught_up, self.synced_lag) = (0, false, Some(self.lag));
     }
 }
 
@@ -106,22 +131,50 @@ mod tests {
         for _ in 0..17 {
             assert_eq!(progress.next(), Next::Read);
             assert_eq!(progress.on_found(Found::Records), Change::Append);
-            progress.on_appended(1 << 20, false);
+            progress.on_appended(1 << 20, 500);
         }
         assert_eq!(progress.next(), Next::Sync);
         progress.on_synced();
-        progress.on_appended(2 << 20, true);
+        progress.on_appended(2 << 20, 0);
         assert_eq!(progress.next(), Next::Sync);
         progress.on_synced();
         assert_eq!(progress.next(), Next::Read);
-        progress.on_appended(100, true);
+        progress.on_appended(100, 0);
         assert_eq!(progress.next(), Next::Swap);
+    }
+
+    /// Moves a log of 500 MiB that grows by `growth` MiB during each flush. Returns the MiB that
+    /// are unsynced at the swap; `None` if there is none.
+    fn unsynced_at_swap(growth: u64) -> Option<u64> {
+        let (mut progress, mut lag) = (MoveProgress::new(), 500);
+        for _ in 0..10_000 {
+            match progress.next() {
+                Next::Swap => return Some(progress.unsynced >> 20),
+                Next::Sync => {
+                    lag += growth;
+                    progress.on_synced();
+                }
+                Next::Read => {
+                    let copied = lag.min(1);
+                    lag -= copied;
+                    progress.on_appended(copied << 20, lag);
+                }
+            }
+        }
+        None
+    }
+
+    #[test]
+    fn a_log_that_grows_during_each_flush_is_swapped_with_only_that_growth_unsynced() {
+        for growth in [0, 1, 2, 10, 17, 40, 200] {
+            assert_eq!(unsynced_at_swap(growth), Some(growth));
+        }
     }
 
     #[test]
     fn a_future_log_follows_a_truncation() {
         let mut progress = MoveProgress::default();
-        progress.on_appended(10, true);
+        progress.on_appended(10, 0);
         let parted = Found::Diverging(LeaderEpoch(3), Offset(7));
         assert_eq!(progress.on_found(parted), Change::Truncate(LeaderEpoch(3), Offset(7)));
         assert_eq!(progress.next(), Next::Read);
