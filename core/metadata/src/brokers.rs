@@ -149,13 +149,19 @@ pub fn log_dirs_failed(
 /// Removes `broker` from the leadership and ISR of its replicas in the temporarily unwritable log
 /// directories `full`, wherever the partition has another live ISR member. The broker keeps its
 /// data and catches up later.
+///
+/// That includes replicas without a directory, which is recorded only once there was room for the
+/// log. If another directory has room, they rejoin the ISR at once.
 #[must_use]
 pub fn resign_in_dirs(
     image: &MetadataImage,
     broker: BrokerId,
     full: &[Uuid],
 ) -> Vec<MetadataRecord> {
-    resign_matching(image, broker, full, |_| true)
+    if full.is_empty() {
+        return Vec::new();
+    }
+    resign_matching(image, broker, &[full, &[Uuid::nil()]].concat(), |_| true)
 }
 
 /// Like [`resign_in_dirs`], for directories that only reject client writes: internal topics are not

@@ -72,6 +72,16 @@ fn a_lost_directory_moves_leaders_and_its_return_brings_them_back() {
 }
 
 #[test]
+fn a_replica_that_had_no_room_for_its_log_does_not_lead() {
+    let directories = vec![Uuid::nil(); 2];
+    let new = PartitionRecord { directories, ..placed(TOPIC, 2, &[1, 2]) };
+    let image = after(&image(), &[MetadataRecord::Partition(new)]);
+    assert!(resign_in_dirs(&image, BrokerId(1), &[]).is_empty());
+    let resigned = after(&image, &resign_in_dirs(&image, BrokerId(1), &[DIR_A]));
+    assert_eq!(leaders(&resigned), [(1, 0), (1, 0), (2, 1)]);
+}
+
+#[test]
 fn leadership_leaves_a_full_disk_if_possible() {
     let image = image();
     assert!(resign_in_dirs(&image, BrokerId(1), &[DIR_A]).is_empty());

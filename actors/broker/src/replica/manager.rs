@@ -12,7 +12,7 @@ use ottla_config::Settings;
 use ottla_log::storage::Disk;
 use ottla_metadata::{DirectoryAssignment, ImageDelta, MetadataImage, ResourceType};
 use ottla_runtime::{ExitNotice, ReplyPort, Supervisor, log_levels, run_later};
-use ottla_wire::base::{BrokerId, Offset};
+use ottla_wire::base::{BrokerId, Offset, TopicPartition};
 use uuid::Uuid;
 
 use super::assignments::{Assignments, FetcherStarted, Fetchers, Updates};
@@ -31,7 +31,7 @@ use crate::mirror::{MirrorFetchers, MirrorHandles};
 use crate::partition::Partitions;
 use crate::request_time::RequestTime;
 use crate::share_state::Persister;
-use crate::storage::Storage;
+use crate::storage::{Storage, StorageDir};
 use crate::topic_recovery::RecoveryHost;
 use crate::transaction::TransactionsHandle;
 
@@ -163,9 +163,12 @@ impl ReplicaManager {
             self.accepts_delta = false;
             return done.send(Some(ImageApplied::default()));
         }
+        let dirs = |it: &MetadataImage| Some(it.broker(self.handles.broker_id)?.log_dirs.len());
+        // The failed directory may hold replicas that the metadata does not place there yet.
+        let has_failed_dir = dirs(&image) < self.applied.as_deref().and_then(dirs);
         self.applied = Some(Arc::clone(&image));
         let is_registered = self.reporter.is_registered_in(&image);
-        if is_registered && std::mem::take(&mut self.has_withheld) {
+        if is_registered && (std::mem::take(&mut self.has_withheld) || has_failed_dir) {
             self.accepts_delta = false;
         }
         let accepts_delta = std::mem::replace(&mut self.accepts_delta, true);
@@ -308,11 +311,30 @@ async fn execute(
     join_all(deleting.chain(closing)).await;
     // A manager that has panicked may have left stops or a reconciliation running.
     partitions.await_removals().await;
+    let mut chosen = Vec::new();
+    let mut unplaced = host(handles, plan.host, updates, is_registered, &mut chosen).await;
+    // Each round follows the failure of a directory, and none comes back without a restart.
+    while !unplaced.is_empty() {
+        unplaced = host(handles, unplaced, Updates::default(), is_registered, &mut chosen).await;
+    }
+    chosen
+}
+
+/// Starts or updates `replicas`, and adds the directories to record to `chosen`. Returns the new
+/// replicas that need another directory, because theirs has failed before it had their log.
+async fn host(
+    handles: &ReplicaHandles,
+    replicas: Vec<Hosted>,
+    updates: Updates,
+    is_registered: bool,
+    chosen: &mut Vec<DirectoryAssignment>,
+) -> Vec<Hosted> {
+    let partitions = &handles.partitions;
     let cordoned = handles.dynamic.load().cordoned_log_dirs.clone();
     let mut placement =
         Placement::new(&handles.storage, partitions.relocations(), &handles.lost_dirs, &cordoned);
-    let (mut starting, mut chosen) = (Vec::new(), Vec::new());
-    for Hosted { spec, directory } in plan.host {
+    let mut starting = Vec::new();
+    for Hosted { spec, directory } in replicas {
         let (partition, topic_id) = (spec.partition.clone(), spec.topic_id);
         let index = partition.partition;
         let assignment = |actual: Uuid| {
@@ -320,8 +342,8 @@ async fn execute(
             (actual != directory).then_some(assignment)
         };
         if let Some(dir) = partitions.dir(&partition) {
-            let has_log = || matches!(dir.log_dir().has_partition_dir(&partition), Ok(true));
-            chosen.extend(assignment(dir.id()).filter(|_| is_registered && has_log()));
+            let is_due = || must_record(&dir, directory, has_log(&dir, &partition));
+            chosen.extend(assignment(dir.id()).filter(|_| is_registered && is_due()));
             partitions.update(spec);
             continue;
         }
@@ -335,21 +357,44 @@ async fn execute(
         let choice = assignment(dir.id()).filter(|_| may_claim);
         handles.storage.sync_removals(&partition, dir.id()).await;
         let opened = partitions.start(spec, &dir);
-        starting.push(async move { (partition, choice, opened.await) });
+        starting.push(async move { (partition, directory, dir, choice, opened.await) });
         if starting.len().is_multiple_of(STARTS_PER_TURN) {
             tokio::task::yield_now().await;
         }
     }
     // The partitions must know their new leaders first, or they would reject their fetchers.
     updates.send(handles);
-    for (partition, choice, opened) in join_all(starting).await {
-        match opened {
-            Ok(_) => chosen.extend(choice),
-            // No directory is recorded, or the next start would report the log as missing.
-            Err(refusal) => tracing::error!(%partition, ?refusal, "cannot start the partition"),
+    let mut unplaced = Vec::new();
+    for (partition, directory, dir, choice, opened) in join_all(starting).await {
+        if let Err(refusal) = opened {
+            // Any part of the log in the failed directory would be a second copy at the next start.
+            let may_go_elsewhere = !dir.is_online()
+                && directory != dir.id()
+                && handles.storage.dir_at_startup(&partition).is_none()
+                && !has_log(&dir, &partition);
+            if let Some(spec) = partitions.spec(&partition).filter(|_| may_go_elsewhere) {
+                tracing::warn!(%partition, "placing the new replica again: its directory failed");
+                partitions.stop(&partition, false).await;
+                unplaced.push(Hosted { spec: Arc::unwrap_or_clone(spec), directory });
+                continue;
+            }
+            tracing::error!(%partition, ?refusal, "cannot start the partition");
         }
+        chosen.extend(choice.filter(|_| must_record(&dir, directory, opened.is_ok())));
     }
-    chosen
+    unplaced
+}
+
+fn has_log(dir: &StorageDir, partition: &TopicPartition) -> bool {
+    matches!(dir.log_dir().has_partition_dir(partition), Ok(true))
+}
+
+/// Whether the metadata must place a replica in `dir`, where it runs, instead of in `assigned`.
+///
+/// The controller takes an unassigned replica for online, so a failed directory is always recorded.
+/// A working one is recorded only with the log, or the next start would report that as missing.
+fn must_record(dir: &StorageDir, assigned: Uuid, has_log: bool) -> bool {
+    has_log || assigned.is_nil() && !dir.is_online()
 }
 
 #[cfg(test)]

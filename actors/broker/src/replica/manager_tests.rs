@@ -2,7 +2,7 @@
 
 use std::path::Path;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use kafka_protocol::messages::create_topics_request::CreatableTopic;
@@ -10,7 +10,7 @@ use kafka_protocol::messages::{CreateTopicsRequest, DeleteTopicsRequest};
 use kafka_protocol::protocol::StrBytes;
 use ottla_config::Settings;
 use ottla_log::storage::crash::{CrashDisk, Fault, Survival};
-use ottla_log::storage::{Disk, OpenMode, RealDisk};
+use ottla_log::storage::{Disk, DiskCall, DiskLayer, OpenMode, RealDisk};
 use ottla_metadata::acl::{Acl, Operation, PatternType, Permission, ResourceKind};
 use ottla_metadata::{
     DirectoryAssignment, MetadataRecord, PartitionRecord, ResourceAlteration, TopicRecord,
@@ -26,6 +26,7 @@ use super::ReplicaManager;
 use crate::broker::{Broker, StartError};
 use crate::controller::{ApplyImage, BrokerRequest};
 use crate::node::Node;
+use crate::partition::testing::until;
 use crate::replica::plan::Planner;
 
 async fn start(dirs: &str) -> Broker {
@@ -212,7 +213,11 @@ async fn start_on(disk: CrashDisk, unknown: &str) -> Result<Broker, StartError> 
     start_in("/logs", disk, unknown).await
 }
 
-async fn start_in(dirs: &str, disk: CrashDisk, unknown: &str) -> Result<Broker, StartError> {
+async fn start_in(
+    dirs: &str,
+    disk: impl Disk + 'static,
+    unknown: &str,
+) -> Result<Broker, StartError> {
     let pairs = [
         ("log.dirs", dirs),
         ("listeners", "PLAINTEXT://127.0.0.1:0"),
@@ -329,6 +334,70 @@ async fn a_lost_directory_takes_its_partitions_offline_and_no_others() {
     let image = broker.node().image.load_full();
     assert!(image.topic("t").unwrap().partitions.iter().all(|p| p.leader.0 == 1));
     broker.stop().await;
+}
+
+/// A disk that cannot create the logs of topic `t` in `/b`.
+#[derive(Clone, Debug, Default)]
+struct FailsInB {
+    inner: CrashDisk,
+    creates_directories: bool,
+    /// Whether the error is one that leaves the log directory online.
+    is_transient: Arc<AtomicBool>,
+}
+
+impl DiskLayer for FailsInB {
+    fn inner(&self) -> &dyn Disk {
+        &self.inner
+    }
+
+    fn before(&self, call: DiskCall<'_>) -> std::io::Result<()> {
+        let fails = match call {
+            DiskCall::CreateDir(_) => !self.creates_directories,
+            _ => matches!(call, DiskCall::Open(..)),
+        };
+        if !fails || !call.path().to_string_lossy().starts_with("/b/t-") {
+            Ok(())
+        } else if self.is_transient.load(Ordering::Relaxed) {
+            Err(std::io::ErrorKind::StorageFull.into())
+        } else {
+            Err(std::io::ErrorKind::ReadOnlyFilesystem.into())
+        }
+    }
+}
+
+#[actix::test]
+async fn a_new_log_goes_to_another_directory_if_the_first_fails() {
+    let disk = FailsInB::default();
+    let broker = start_in("/a,/b", disk.clone(), "refuse").await.unwrap();
+    let node = Arc::clone(broker.node());
+    create(&node, "t", 4).await;
+    let [working, failed] = node.storage.dirs() else { panic!("not two directories") };
+    assert!(!failed.is_online());
+    for index in 0..4 {
+        assert!(disk.inner.exists(Path::new(&format!("/a/t-{index}"))).unwrap());
+        let state = || node.image.load().partition("t", index).unwrap().clone();
+        until(async || state().directory_of(node.broker_id) == working.id()).await;
+        assert_eq!(state().leader, node.broker_id);
+    }
+    drop(node);
+    broker.stop().await;
+}
+
+#[actix::test]
+async fn a_replica_that_stays_in_a_failed_directory_does_not_lead() {
+    for fails_later in [false, true] {
+        let is_transient = Arc::new(AtomicBool::new(fails_later));
+        let disk = FailsInB { creates_directories: true, is_transient, ..FailsInB::default() };
+        let broker = start_in("/a,/b", disk.clone(), "refuse").await.unwrap();
+        let node = Arc::clone(broker.node());
+        create(&node, "t", 2).await;
+        disk.is_transient.store(false, Ordering::Relaxed);
+        until(async || !node.image.load().partition("t", 1).unwrap().has_leader()).await;
+        assert!(node.image.load().partition("t", 0).unwrap().has_leader());
+        assert!(!disk.inner.exists(Path::new("/a/t-1")).unwrap(), "it would be in two directories");
+        drop(node);
+        broker.stop().await;
+    }
 }
 
 #[derive(actix::Message)]
