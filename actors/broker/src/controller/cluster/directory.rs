@@ -38,6 +38,8 @@ pub(super) struct Directory {
     pub(super) published: ArcSwap<BTreeMap<BrokerId, Address>>,
     /// The bootstrap servers at which voters have responded after their registered address failed.
     pub(super) discovered: Mutex<BTreeMap<BrokerId, Address>>,
+    /// The controller that last accepted a poll of this node, and where.
+    pub(super) polled: Mutex<Option<(BrokerId, Address)>>,
 }
 
 /// Parses `host:port`, with brackets around an IPv6 host.
@@ -107,6 +109,23 @@ impl Directory {
             .or_else(|| self.discovered_while_restored(id))
             .or_else(|| self.registered(&*self.newest()?, id))
             .or_else(|| self.registered(self.remembered.as_ref()?, id))
+    }
+
+    /// The addresses to try for `id`, in order. A node keeps its session by polling the active
+    /// controller or by responding to it, whatever its own file says. So it must also be able to
+    /// ask that one, and tries every address that it knows.
+    pub(super) fn routes_to(&self, id: BrokerId) -> Vec<Address> {
+        let mut all = Vec::from_iter(self.address_of(id));
+        if self.consensus.load().as_ref().is_some_and(|it| it.leader() == Some(id)) {
+            let polled = self.polled.lock().clone().filter(|(node, _)| *node == id);
+            let registered = self.newest().and_then(|image| self.registered(&image, id));
+            for address in polled.map(|(_, address)| address).into_iter().chain(registered) {
+                if !all.contains(&address) {
+                    all.push(address);
+                }
+            }
+        }
+        all
     }
 
     /// Where a running process with this node's id would listen.

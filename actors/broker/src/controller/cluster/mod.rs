@@ -160,6 +160,7 @@ impl Cluster {
             consensus: Arc::clone(&voter),
             published: Default::default(),
             discovered: Default::default(),
+            polled: Default::default(),
         });
         let handles = PeerHandles {
             identity: identity.clone(),

@@ -252,7 +252,11 @@ impl ObserverHandles {
             };
             let data = response.response_data.unwrap_or_default();
             match ResponseError::try_from_code(response.error_code) {
-                None => self.status.update(Lifecycle::on_accepted),
+                None => {
+                    self.status.update(Lifecycle::on_accepted);
+                    let polled = connection.peer.as_ref().map(|it| (it.node_id, address.clone()));
+                    *self.directory.polled.lock() = polled;
+                }
                 Some(RESTORE_MISMATCH) => return Ended::Rejected(OTHER_RESTORE),
                 Some(DUPLICATE) => return Ended::Duplicate,
                 Some(ResponseError::InconsistentClusterId) => {

@@ -128,10 +128,11 @@ impl PeerActor {
             ctx.cancel_future(link.watcher);
             self.on_closed(&link.peer);
         }
-        let Some(address) = self.handles.directory.address_of(self.node) else { return };
-        let opening = open(self.handles.clone(), self.node, address.clone());
+        let mut routes = self.handles.directory.routes_to(self.node).into_iter();
+        let Some(first) = routes.next() else { return };
+        let opening = open_any(self.handles.clone(), self.node, first, routes);
         #[expect(clippy::disallowed_methods, reason = "this actor never migrates")]
-        ctx.wait(opening.into_actor(self).map(move |opened, actor, ctx| match opened {
+        ctx.wait(opening.into_actor(self).map(move |(address, opened), actor, ctx| match opened {
             Ok(peer) => {
                 let peer = actor.on_connected(address, peer, ctx);
                 if let Some(request) = request {
@@ -139,10 +140,11 @@ impl PeerActor {
                 }
             }
             // Dropping the request fails it.
-            Err(_) if actor.lane.is_some() => {}
             Err(error) => {
                 actor.on_failed(&address, error);
-                actor.search(ctx);
+                if actor.lane.is_none() {
+                    actor.search(ctx);
+                }
             }
         }));
     }
@@ -207,7 +209,9 @@ impl PeerActor {
     fn on_failed(&mut self, address: &Address, error: ConnectError) {
         let (trouble, is_mistake) = match error {
             ConnectError::Unreachable(error) => {
-                if let ClientError::Connect { kind, .. } = error {
+                if let ClientError::Connect { kind, .. } = error
+                    && self.lane.is_none()
+                {
                     self.handles.contacts.connect_failed(self.node, kind);
                 }
                 (error.to_string(), false)
@@ -257,6 +261,32 @@ impl PeerActor {
     }
 }
 
+/// Connects to `node` at `first`, or else at one of `others`. A failure is that of `first`.
+async fn open_any(
+    handles: PeerHandles,
+    node: BrokerId,
+    first: Address,
+    others: impl Iterator<Item = Address>,
+) -> (Address, Result<Verified, ConnectError>) {
+    let opened = open(handles.clone(), node, first.clone()).await;
+    if matches!(opened, Ok(_) | Err(ConnectError::NotReady)) {
+        return (first, opened);
+    }
+    for address in others {
+        if let Ok(peer) = open(handles.clone(), node, address.clone()).await {
+            tracing::warn!(
+                controller = node.0,
+                expected = %first,
+                found = %address,
+                "the active controller responds only at another address; check \
+                 controller.quorum.voters on this node"
+            );
+            return (address, Ok(peer));
+        }
+    }
+    (first, opened)
+}
+
 /// Connects to `address` and verifies that `node` responds there.
 pub(super) async fn open(
     handles: PeerHandles,
@@ -298,8 +328,8 @@ impl Handler<PeerRequest> for PeerActor {
         if request.reply.is_closed() {
             return;
         }
-        let address = self.handles.directory.address_of(self.node);
-        let link = self.link.as_ref().filter(|link| Some(&link.address) == address.as_ref());
+        let routes = self.handles.directory.routes_to(self.node);
+        let link = self.link.as_ref().filter(|link| routes.contains(&link.address));
         match link.filter(|link| !link.peer.connection.is_closed()) {
             Some(link) => self.send(Rc::clone(&link.peer), request, ctx),
             None => self.connect(Some(request), ctx),

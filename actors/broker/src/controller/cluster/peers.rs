@@ -64,7 +64,7 @@ impl PeerSet {
 
     /// The actor for `node`, which starts at first use; `None` if its address is unknown.
     fn actor(&self, node: BrokerId, lane: Option<Lane>) -> Option<Arc<PeerSlot>> {
-        self.handles.directory.address_of(node)?;
+        self.handles.directory.routes_to(node).first()?;
         let mut actors = self.actors.lock();
         let slot = actors.entry((node, lane)).or_insert_with(|| {
             let permits = Semaphore::new(MAX_IN_FLIGHT);

@@ -18,6 +18,7 @@ use super::peer::ConnectError;
 use super::*;
 use crate::broker::Broker;
 use crate::requests::encode;
+use crate::test_kit::start_in_cluster;
 
 /// The network of the machine 10.0.0.1. Its only peer sends one byte a second, and falls silent
 /// after one response.
@@ -183,4 +184,62 @@ async fn a_connection_must_reach_the_expected_node_of_this_cluster() {
     assert!(cluster.verify_broker(&connection, BrokerId(1)).is_ok());
     assert!(cluster.verify_broker(&connection, BrokerId(2)).is_err());
     broker.kill().await;
+}
+
+/// Controller 1 and broker 2.
+async fn start_pair(dirs: &[tempfile::TempDir; 2]) -> io::Result<[Broker; 2]> {
+    let address = std::net::TcpListener::bind("127.0.0.1:0")?.local_addr()?.to_string();
+    let controller = start_in_cluster("1", &address, &dirs[0]).await;
+    Ok([controller, start_in_cluster("2", &address, &dirs[1]).await])
+}
+
+/// Connections of `broker` that have heard nobody yet, as if its file listed nodes 1 to 3 at a port
+/// that refuses them.
+fn misdirected_peers(broker: &Broker, port: u16) -> (PeerSet, PeerHandles) {
+    let cluster = broker.node().controller.cluster().expect("a cluster");
+    let mut settings = cluster.directory.settings.clone();
+    settings.voters = (1..=3).map(|id| Voter::new(id, "127.0.0.1".to_owned(), port)).collect();
+    let directory = Arc::new(Directory {
+        node_id: cluster.identity.node_id,
+        settings,
+        listener: None,
+        remembered: None,
+        consensus: Arc::clone(&cluster.voter),
+        published: Default::default(),
+        discovered: Default::default(),
+        polled: Default::default(),
+    });
+    let identity = cluster.identity.clone();
+    let contacts = Arc::new(Contacts::new(identity.node_id, identity.incarnation_id, 9_000));
+    let sessions = Arc::new(ObserverSessions::new(Arc::clone(&contacts)));
+    let handles = PeerHandles { identity, transport: Arc::new(Tcp), directory, contacts };
+    let (status, supervisor) = (Arc::clone(&cluster.status), broker.node().supervisor.clone());
+    (PeerSet::new(handles.clone(), sessions, status, supervisor), handles)
+}
+
+/// A port that refuses connections for as long as the socket exists.
+fn refusing_port() -> io::Result<(tokio::net::TcpSocket, u16)> {
+    let socket = tokio::net::TcpSocket::new_v4()?;
+    socket.bind(([127, 0, 0, 1], 0).into())?;
+    let port = socket.local_addr()?.port();
+    Ok((socket, port))
+}
+
+#[actix::test]
+async fn the_active_controller_is_reached_although_the_file_has_an_outdated_address() {
+    let dirs = [(); 2].map(|()| tempfile::tempdir().unwrap());
+    let [controller, broker] = start_pair(&dirs).await.unwrap();
+    let (_socket, port) = refusing_port().unwrap();
+    let (peers, _) = misdirected_peers(&broker, port);
+    assert!(peers.forward(BrokerId(1), Lane::Node, Bytes::new()).await.is_ok());
+    assert!(peers.send(BrokerId(1), Bytes::new()).await.is_ok());
+
+    // If it has registered an address that does not work here, the polls show one that does.
+    let directory = &broker.node().controller.cluster().unwrap().directory;
+    assert_eq!(directory.polled.lock().as_ref().map(|(node, _)| *node), Some(BrokerId(1)));
+    let (_, handles) = misdirected_peers(&broker, port);
+    *handles.directory.polled.lock() = Some((BrokerId(1), address("polled", 1)));
+    assert_eq!(handles.directory.routes_to(BrokerId(1))[1], address("polled", 1));
+    broker.stop().await;
+    controller.stop().await;
 }
