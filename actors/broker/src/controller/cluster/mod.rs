@@ -167,6 +167,7 @@ impl Cluster {
             transport: Arc::clone(&transport),
             directory: Arc::clone(&directory),
             contacts: Arc::clone(&contacts),
+            sessions: Arc::clone(&sessions),
         };
         let observer = ObserverHandles {
             dropped_ms: Default::default(),
@@ -176,8 +177,7 @@ impl Cluster {
             status: Arc::clone(&status),
         };
         observer::start(observer, supervisor);
-        let peers =
-            PeerSet::new(handles, Arc::clone(&sessions), Arc::clone(&status), supervisor.clone());
+        let peers = PeerSet::new(handles, Arc::clone(&status), supervisor.clone());
         let inbound =
             Inbound::new(identity.clone(), Arc::clone(&directory), Arc::clone(&status), sessions);
         let bootstrap = Bootstrap::new(
@@ -284,7 +284,9 @@ impl Cluster {
         }
         self.probes.retain_registered(image);
         let voters = self.voters();
-        let observers = image.brokers().filter(|it| !it.fenced && !voters.contains(&it.id));
+        // A voter without a controller listener polls too.
+        let polls = |id| !voters.contains(&id) || self.directory.lacks_listener(id);
+        let observers = image.brokers().filter(|it| !it.fenced && polls(it.id));
         let observers: Vec<_> = observers.collect();
         let mut probes: Vec<_> = observers.iter().filter_map(|it| self.probes.search(it)).collect();
         if leads {

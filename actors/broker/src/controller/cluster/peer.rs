@@ -19,6 +19,7 @@ use uuid::Uuid;
 use super::connection::PeerConnection;
 use super::contacts::Contacts;
 use super::directory::Directory;
+use super::sessions::ObserverSessions;
 use super::wire::{
     Address, DENIED, DUPLICATE, ITSELF, NodeIdentity, OTHER_CLUSTER, OTHER_RESTORE,
     RESTORE_MISMATCH, wrong_node,
@@ -50,6 +51,16 @@ pub(super) struct PeerHandles {
     pub(super) transport: Arc<dyn Transport>,
     pub(super) directory: Arc<Directory>,
     pub(super) contacts: Arc<Contacts>,
+    pub(super) sessions: Arc<ObserverSessions>,
+}
+
+impl PeerHandles {
+    /// Whether a refusal at the controller address of `node` shows that its process has died. The
+    /// address may be outdated: the process has registered without such a listener, or it still has
+    /// the connection open on which it polls this node.
+    fn trusts_refusal(&self, node: BrokerId) -> bool {
+        !self.directory.lacks_listener(node) && !self.sessions.connected().contains(&node)
+    }
 }
 
 /// Why there is no connection.
@@ -211,6 +222,7 @@ impl PeerActor {
             ConnectError::Unreachable(error) => {
                 if let ClientError::Connect { kind, .. } = error
                     && self.lane.is_none()
+                    && self.handles.trusts_refusal(self.node)
                 {
                     self.handles.contacts.connect_failed(self.node, kind);
                 }

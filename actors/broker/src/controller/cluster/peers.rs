@@ -18,7 +18,6 @@ use tokio::sync::{Semaphore, mpsc, oneshot};
 
 use super::connection::probe;
 use super::peer::{MAX_IN_FLIGHT, PeerActor, PeerHandles, PeerRequest};
-use super::sessions::ObserverSessions;
 use super::status::NodeStatus;
 use crate::controller::CONTROL_CORE;
 use crate::controller::forwarding::Lane;
@@ -29,7 +28,6 @@ type Destination = (BrokerId, Option<Lane>);
 /// The routes to all other members of the quorum.
 pub(super) struct PeerSet {
     handles: PeerHandles,
-    sessions: Arc<ObserverSessions>,
     status: Arc<NodeStatus>,
     supervisor: Supervisor,
     actors: Mutex<BTreeMap<Destination, Arc<PeerSlot>>>,
@@ -44,11 +42,10 @@ struct PeerSlot {
 impl PeerSet {
     pub(super) fn new(
         handles: PeerHandles,
-        sessions: Arc<ObserverSessions>,
         status: Arc<NodeStatus>,
         supervisor: Supervisor,
     ) -> Self {
-        Self { handles, sessions, status, supervisor, actors: Mutex::default() }
+        Self { handles, status, supervisor, actors: Mutex::default() }
     }
 
     /// Sends forwarded commands to the active controller `node`.
@@ -94,7 +91,7 @@ impl Peers for PeerSet {
         }
         let bytes = request.len();
         self.handles.contacts.update(|liveness, now_ms| liveness.on_send(now_ms, node, bytes));
-        match self.sessions.route(node) {
+        match self.handles.sessions.route(node) {
             Some(queue) => Box::pin(ask_observer(queue, request)),
             None => Box::pin(ask_voter(self.actor(node, None), request)),
         }

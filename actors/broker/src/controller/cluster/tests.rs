@@ -157,7 +157,9 @@ async fn a_connection_must_reach_the_expected_node_of_this_cluster() {
     let (host, port) = broker.controller_address().unwrap();
     let trouble = async |identity: NodeIdentity, expected| {
         let (directory, contacts) = (Arc::clone(&cluster.directory), Arc::clone(&cluster.contacts));
-        let handles = PeerHandles { identity, transport: Arc::new(Tcp), directory, contacts };
+        let sessions = Arc::clone(&cluster.inbound.sessions);
+        let handles =
+            PeerHandles { identity, transport: Arc::new(Tcp), directory, contacts, sessions };
         match peer::open(handles, BrokerId(expected), address(&host, port)).await {
             Ok(_) => String::new(),
             Err(ConnectError::WrongNode(trouble)) => trouble,
@@ -212,9 +214,9 @@ fn misdirected_peers(broker: &Broker, port: u16) -> (PeerSet, PeerHandles) {
     let identity = cluster.identity.clone();
     let contacts = Arc::new(Contacts::new(identity.node_id, identity.incarnation_id, 9_000));
     let sessions = Arc::new(ObserverSessions::new(Arc::clone(&contacts)));
-    let handles = PeerHandles { identity, transport: Arc::new(Tcp), directory, contacts };
+    let handles = PeerHandles { identity, transport: Arc::new(Tcp), directory, contacts, sessions };
     let (status, supervisor) = (Arc::clone(&cluster.status), broker.node().supervisor.clone());
-    (PeerSet::new(handles.clone(), sessions, status, supervisor), handles)
+    (PeerSet::new(handles.clone(), status, supervisor), handles)
 }
 
 /// A port that refuses connections for as long as the socket exists.
@@ -240,6 +242,30 @@ async fn the_active_controller_is_reached_although_the_file_has_an_outdated_addr
     let (_, handles) = misdirected_peers(&broker, port);
     *handles.directory.polled.lock() = Some((BrokerId(1), address("polled", 1)));
     assert_eq!(handles.directory.routes_to(BrokerId(1))[1], address("polled", 1));
+    broker.stop().await;
+    controller.stop().await;
+}
+
+#[actix::test]
+async fn a_refusal_does_not_count_against_a_node_that_is_known_to_listen_elsewhere() {
+    let dirs = [(); 2].map(|()| tempfile::tempdir().unwrap());
+    let [controller, broker] = start_pair(&dirs).await.unwrap();
+    let (_socket, port) = refusing_port().unwrap();
+    let (peers, handles) = misdirected_peers(&controller, port);
+    let counts_as_down = async |id| {
+        assert!(peers.send(BrokerId(id), Bytes::new()).await.is_err());
+        handles.contacts.update(|liveness, _| liveness.is_majority_down(&[BrokerId(id)]))
+    };
+    assert!(!counts_as_down(2).await, "it has registered without a controller listener");
+
+    let listener = Arc::clone(&controller.listeners()[0]);
+    let connection = Arc::new(ConnectionInfo::new(listener.bound, listener));
+    let sender = Sender { node_id: BrokerId(3), incarnation_id: Uuid::from_u128(3) };
+    assert!(handles.sessions.on_poll(sender, &connection, None).is_some());
+    crate::partition::testing::until(async || handles.sessions.route(BrokerId(3)).is_none()).await;
+    assert!(!counts_as_down(3).await, "it has stalled, and its connection is open");
+    drop(connection);
+    assert!(counts_as_down(3).await);
     broker.stop().await;
     controller.stop().await;
 }
