@@ -31,8 +31,8 @@ pub struct FetchSessionCache {
     pub(crate) throttle: Throttle,
     /// Limits what is sent to replicas that are being added.
     pub(crate) reassignment_rate: ReassignmentRate,
-    /// The memory budget of the connections of replica fetchers. Produce requests with acks=all
-    /// hold the clients' budget until followers have fetched, so followers must not wait for it.
+    /// The memory budget of the connections of other nodes. Produce requests with acks=all hold the
+    /// clients' budget until followers have fetched or are fenced, so neither may wait for it.
     pub(crate) replication_memory: Arc<MemoryBudget>,
 }
 

@@ -10,6 +10,9 @@ use crate::controller::cluster::Sender;
 
 /// Passes the message to this node's member of the metadata quorum.
 pub(crate) fn handle(mut request: Request) {
+    // Clients hold their budget while they wait for the quorum, as for the entry that fences a
+    // follower. A node's first envelope is small enough to be read even when that is used up.
+    request.session.set_budget(&request.node.fetch_sessions.replication_memory);
     let Ok(body) = request.decode::<EnvelopeRequest>() else { return };
     let Some(cluster) = request.node.controller.cluster() else { return };
     let (sender, response) = (Sender::of(&body), cluster.respond(&body, &request.session));

@@ -12,7 +12,7 @@
 //! frame, and is started again once it has the memory. So a waiting request holds no memory that
 //! the budget does not count, and no response `MemoryGrant` that another request is waiting for.
 //!
-//! The connections of replica fetchers have a budget of their own, for frames and responses alike.
+//! The connections of other nodes have a budget of their own, for frames and responses alike.
 
 use std::sync::Arc;
 

@@ -114,6 +114,18 @@ async fn a_batch_has_one_effect_however_often_and_late_it_arrives() {
     pair.stop().await;
 }
 
+#[actix::test]
+async fn a_large_message_between_nodes_does_not_wait_for_the_memory_of_clients() {
+    let pair = Pair::start(&[]).await;
+    let budget = &pair.controller.node().budget;
+    let mut held = budget.permit();
+    held.hold(usize::try_from(budget.limit()).unwrap());
+    let name = "g".repeat(20_000);
+    assert_eq!(pair.alter(32, &name, "consumer.session.timeout.ms", "50000").await, Ok(()));
+    drop(held);
+    pair.stop().await;
+}
+
 /// A new type or order of fields would change this, and nodes of one level must agree on it.
 #[test]
 fn the_encoding_of_a_command_is_stable() {
