@@ -181,6 +181,33 @@ async fn only_a_new_process_brings_back_a_failed_log_directory() {
 }
 
 #[actix::test]
+async fn a_report_of_disk_pressure_adds_no_replica_to_an_internal_topic() {
+    let dir = TempDir::new().unwrap();
+    let started = start_on(Arc::new(RealDisk), dir.path(), 1_000);
+    started.register().await;
+    let first = started.image.load().broker(BrokerId(1)).unwrap().registration();
+    let second = RegisterBrokerRecord { broker_id: BrokerId(2), ..first };
+    started.handle.register_broker(second, Default::default()).await.unwrap();
+    let topic = ottla_metadata::CONSUMER_OFFSETS;
+    assert_eq!(started.create(topic, 2).await, 0);
+    let replicas = || {
+        let image = started.image.load();
+        let partitions = image.topic(topic).unwrap().partitions.iter();
+        partitions.filter(|it| it.replicas.contains(&BrokerId(1))).count()
+    };
+    assert_eq!(replicas(), 1);
+
+    let pressure = ottla_metadata::DiskPressure::NearlyFull;
+    let report = BrokerRequest::ReportDiskPressure { incarnation: Uuid::nil(), pressure };
+    assert!(started.handle.request(report).await);
+    assert_eq!(started.image.load().broker(BrokerId(1)).unwrap().disk_pressure(), pressure);
+    assert_eq!(replicas(), 1);
+    started.register().await;
+    assert_eq!(replicas(), 2);
+    started.stop().await;
+}
+
+#[actix::test]
 async fn snapshots_replace_the_log_and_hold_all_of_it() {
     let dir = TempDir::new().unwrap();
     let started = start_on(Arc::new(RealDisk), dir.path(), 20);

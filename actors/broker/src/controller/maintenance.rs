@@ -105,8 +105,12 @@ impl ControllerActor {
 
     /// Appends the changes that become due through `records`, if they add or remove a node.
     pub(super) fn append_due_records(&self, records: &mut Vec<MetadataRecord>, origin: &Origin) {
+        // A record that keeps the broker epoch only amends a registration, as disk pressure does.
+        let epoch_of = |id| self.pipeline.tip().broker(id).map(|it| it.epoch);
         let registered = records.iter().find_map(|record| match record {
-            MetadataRecord::RegisterBroker(registration) => Some(registration.broker_id),
+            MetadataRecord::RegisterBroker(it) => {
+                (epoch_of(it.broker_id) != Some(it.broker_epoch)).then_some(it.broker_id)
+            }
             _ => None,
         });
         let unregisters = |record| matches!(record, &MetadataRecord::UnregisterBroker { .. });
