@@ -21,7 +21,7 @@ use super::sessions::ObserverSessions;
 use super::status::NodeStatus;
 use super::wire::{
     DUPLICATE, ITSELF, Introduction, NodeIdentity, Poll, PollIntent, RESTORE_MISMATCH, Sender,
-    rejection,
+    is_inquiry, rejection,
 };
 use crate::controller::forwarding::{ForwardedBatch, is_forwarded};
 use crate::protocol::ConnectionInfo;
@@ -82,7 +82,8 @@ impl Inbound {
         let sender = Sender::of(request);
         if let Some(sender) = sender.filter(|sender| sender.node_id == self.identity.node_id) {
             let is_itself = sender.incarnation_id == self.identity.incarnation_id;
-            if !is_itself && let Some(consensus) = &*self.directory.consensus.load() {
+            let may_have_acted = !is_itself && !is_inquiry(request);
+            if may_have_acted && let Some(consensus) = &*self.directory.consensus.load() {
                 consensus.on_duplicate();
             }
             return now(rejection(if is_itself { ITSELF } else { DUPLICATE }));

@@ -244,10 +244,13 @@ impl Cluster {
 
     /// Sends a handshake to the addresses at which the other nodes expect this one, and tells the
     /// lifecycle if another incarnation responds there.
+    /// That one distrusts its own log afterwards, unless this process has yet to join the quorum.
     pub(crate) async fn verify_own_addresses(&self) {
+        let has_joined = self.voter.load().is_some();
+        let request = if has_joined { self.identity.handshake() } else { self.identity.inquiry() };
         let check = async |address: Address| {
             let connection = PeerConnection::open(&*self.transport, &address).await.ok()?;
-            let response = connection.call(&self.identity.handshake()).await.ok()?;
+            let response = connection.call(&request).await.ok()?;
             (response.error_code == DUPLICATE.code()).then(|| address.to_string())
         };
         let found = join_all(self.directory.own_addresses().into_iter().map(check)).await;

@@ -269,3 +269,21 @@ async fn a_refusal_does_not_count_against_a_node_that_is_known_to_listen_elsewhe
     broker.stop().await;
     controller.stop().await;
 }
+
+#[actix::test]
+async fn a_voter_distrusts_its_log_only_for_a_duplicate_that_has_joined_the_quorum() {
+    let dirs = [(); 2].map(|()| tempfile::tempdir().unwrap());
+    let [controller, broker] = start_pair(&dirs).await.unwrap();
+    let cluster = controller.node().controller.cluster().unwrap();
+    let duplicate = NodeIdentity { incarnation_id: Uuid::nil(), ..cluster.identity.clone() };
+    let listener = Arc::clone(&controller.listeners()[0]);
+    let connection = Arc::new(ConnectionInfo::new(listener.bound, listener));
+    for (request, has_joined) in [(duplicate.inquiry(), false), (duplicate.handshake(), true)] {
+        let response = cluster.respond(&request, &connection);
+        // This voter leads, so it trusts its log again as soon as its election task runs.
+        assert!(has_joined || !cluster.voter.load_full().unwrap().is_restored());
+        assert_eq!(response.await.error_code, DUPLICATE.code());
+    }
+    broker.stop().await;
+    controller.stop().await;
+}

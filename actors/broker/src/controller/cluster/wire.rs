@@ -4,7 +4,7 @@
 //! ```text
 //! Envelope     principal: cluster id · client host address: sender · data
 //!   no principal   asks for an introduction
-//!   no data        handshake
+//!   no data        handshake; tag 0, empty: the sender only asks whether its node id is taken
 //!   data 0x40 …    an observer's poll: intent i8 · has response bool · response bytes
 //!   data 0x41 …    forwarded commands (`forwarding/wire.rs`)
 //!   other data     a quorum request
@@ -36,6 +36,7 @@ pub(super) const DUPLICATE: ResponseError = ResponseError::DuplicateBrokerRegist
 /// The first byte of an observer's poll. Quorum requests begin with a lower one.
 const POLL: u8 = 0x40;
 
+const INQUIRY_TAG: i32 = 0;
 const CANDIDACY_TAG: u32 = 0;
 pub(super) const ORIGIN_TAG: u32 = 1;
 
@@ -133,6 +134,16 @@ impl NodeIdentity {
     pub(super) fn handshake(&self) -> EnvelopeRequest {
         self.envelope(Bytes::new())
     }
+
+    /// The handshake of a process that has not joined the quorum, and so has acknowledged nothing.
+    pub(super) fn inquiry(&self) -> EnvelopeRequest {
+        self.handshake().with_unknown_tagged_field(INQUIRY_TAG, Bytes::new())
+    }
+}
+
+/// Whether `request` is an [inquiry](NodeIdentity::inquiry).
+pub(super) fn is_inquiry(request: &EnvelopeRequest) -> bool {
+    request.unknown_tagged_fields.contains_key(&INQUIRY_TAG)
 }
 
 /// What is wrong if `found` responds at the address of another node.
