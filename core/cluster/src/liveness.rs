@@ -268,6 +268,19 @@ impl Liveness {
             && self.contacts.get(&node).is_some_and(|it| it.heard_ms > it.refused_ms)
     }
 
+    /// Whether the process that has `registered` is the one that was last heard under its id. A
+    /// successor replicates the metadata too, long before it has loaded its logs and can serve.
+    #[must_use]
+    pub fn hears_registered_process(&self, registered: &BrokerImage) -> bool {
+        let heard = match registered.id == self.node {
+            true => Some(self.incarnation),
+            false => self.contacts.get(&registered.id).and_then(|contact| {
+                Some(contact.holder.filter(|it| it.heard_ms >= contact.heard_ms)?.incarnation)
+            }),
+        };
+        heard == Some(registered.incarnation_id)
+    }
+
     /// Whether so many of `voters` refuse connections that the others cannot form a majority.
     #[must_use]
     pub fn is_majority_down(&self, voters: &[BrokerId]) -> bool {

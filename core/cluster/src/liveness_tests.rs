@@ -110,6 +110,21 @@ fn one_live_process_holds_a_session() {
 }
 
 #[test]
+fn a_successor_that_has_not_registered_does_not_stand_for_its_predecessor() {
+    let (mut machine, image) = (machine(), three_brokers());
+    let registered = image.broker(FAILING).unwrap();
+    assert!(!machine.hears_registered_process(registered));
+    machine.on_response(START, FAILING, FIRST);
+    assert!(machine.hears_registered_process(registered));
+    for now_ms in [START + 1, START + MIN_SESSION_MS] {
+        machine.on_response(now_ms, FAILING, SECOND);
+        assert!(!machine.hears_registered_process(registered));
+    }
+    assert!(Liveness::new(FAILING, FIRST, 0).hears_registered_process(registered));
+    assert!(!Liveness::new(FAILING, SECOND, 0).hears_registered_process(registered));
+}
+
+#[test]
 fn a_node_that_polls_is_heard_although_it_refuses_connections() {
     let mut machine = machine();
     assert!(machine.on_poll(START, FAILING, SECOND));

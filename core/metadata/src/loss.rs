@@ -114,8 +114,8 @@ pub struct LossReport {
     pub pending: BTreeSet<TopicPartition>,
     /// The broker's partitions as its previous process knew them.
     pub previous: KnownPartitions,
-    /// The nodes that the active controller currently hears from. The metadata does not tell yet
-    /// if several went down at once.
+    /// The nodes whose registered process the active controller currently hears from. The metadata
+    /// does not tell yet if several went down at once.
     pub running: Vec<BrokerId>,
     /// Whether the logs are copies, and the metadata may be as old as they are.
     #[serde(default)]

@@ -93,7 +93,8 @@ impl ControllerActor {
             active_controller: self.quorum_leader(),
             awaits_brokers: self.awaits_brokers(),
         };
-        let mut decision = command.decide(origin, basis);
+        let corrected = self.without_starting_nodes(command);
+        let mut decision = corrected.as_ref().unwrap_or(command).decide(origin, basis);
         self.append_due_records(&mut decision.records, origin);
         decision
     }

@@ -52,6 +52,20 @@ impl ControllerActor {
         self.submit(records, Waiter::Fencing(unresponsive), ctx);
     }
 
+    /// If `command` is a registration, the same without the nodes that only seem to be running. The
+    /// broker knows them from the quorum's status, which does not tell which process has responded.
+    pub(super) fn without_starting_nodes(&self, command: &Command) -> Option<Command> {
+        let Command::RegisterBroker { record, losses } = command else { return None };
+        let (cluster, image) = (self.cluster.as_ref()?, self.pipeline.tip());
+        let mut losses = losses.clone();
+        cluster.contacts.update(|liveness, _| {
+            let serves =
+                |id| image.broker(id).is_some_and(|it| liveness.hears_registered_process(it));
+            losses.running.retain(|id| serves(*id));
+        });
+        Some(Command::RegisterBroker { record: record.clone(), losses })
+    }
+
     /// Registers this broker again if it was fenced while running.
     pub(super) fn register_if_fenced(&mut self, image: &MetadataImage, ctx: &mut Context<Self>) {
         let me = self.cluster.as_ref().and_then(|cluster| cluster.own_registration(image));

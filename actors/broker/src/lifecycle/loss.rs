@@ -138,7 +138,7 @@ fn unreported_pending(node: &Node) -> BTreeSet<TopicPartition> {
     dirs.flat_map(|dir| dir.log_dir().progress().unreported_pending()).collect()
 }
 
-/// The nodes that the active controller has just heard from.
+/// The nodes that the active controller has just heard from. It drops those that are starting.
 async fn running_nodes(node: &Node) -> Vec<BrokerId> {
     let Some(cluster) = node.controller.cluster() else { return Vec::new() };
     let status = cluster.quorum_status().await.unwrap_or_default();
