@@ -41,8 +41,8 @@ impl Inbound {
     /// Handles a request, and returns the encoded response.
     pub(super) async fn handle(&self, request: Request) -> io::Result<Bytes> {
         Ok(match request {
-            Request::Vote { request, voters } => {
-                self.voter.handle_vote(request, voters).await?.encode()
+            Request::Vote { request, voters, address } => {
+                self.voter.handle_vote(request, voters, address).await?.encode()
             }
             Request::Probe(probe) => self.voter.handle_probe(probe).await?.encode(),
             Request::Append(append) => self.append_entries(append).await?.encode(),

@@ -8,7 +8,8 @@ use openraft::errors::ChangeMembershipError::UncommittedLeaderLog;
 use openraft::errors::{ClientWriteError, RaftError};
 use openraft::{ChangeMembers, EmptyNode};
 use ottla_runtime::{InFlight, monotonic_ms};
-use ottla_wire::base::BrokerId;
+use ottla_wire::base::{BrokerId, LogLimit};
+use parking_lot::Mutex;
 
 use super::types::{NodeId, Raft, RaftMembership, broker_id, node_id};
 use super::view::{self, Metrics, View};
@@ -20,6 +21,9 @@ const MAX_PROMOTION_LAG: u64 = 100;
 /// How long a leader that has removed itself waits for its successor before it responds.
 const SUCCESSOR_TIMEOUT: Duration = Duration::from_secs(1);
 
+/// The pause before an observer that could not be reached is considered for promotion again.
+const PROMOTION_BACKOFF: Duration = Duration::from_secs(1);
+
 type Change = ChangeMembers<NodeId, EmptyNode>;
 
 /// The membership of the quorum, as one node knows it.
@@ -29,6 +33,10 @@ pub struct Members {
     view: Arc<View>,
     /// The change in progress, if any.
     changing: InFlight,
+    /// The connection test of each observer that has asked for a vote. It is not part of a change,
+    /// so that one which times out delays no other node.
+    testing: Arc<Mutex<BTreeMap<BrokerId, InFlight>>>,
+    unreachable_log: Arc<LogLimit<60_000>>,
 }
 
 fn is_voter(members: &RaftMembership, id: NodeId) -> bool {
@@ -49,7 +57,7 @@ pub enum QuorumRole {
 /// Why a node's role was not changed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum RoleChangeError {
-    /// Another change is in progress, or there is no leader. Retriable.
+    /// Another change is in progress, or the leader or a new voter cannot be reached. Retriable.
     Unavailable,
     /// The node is not an observer, so it cannot become a voter.
     NotObserver,
@@ -61,7 +69,8 @@ pub enum RoleChangeError {
 
 impl Members {
     pub(super) fn new(raft: Raft, view: Arc<View>) -> Self {
-        Self { raft, view, changing: InFlight::default() }
+        let (testing, unreachable_log) = Default::default();
+        Self { raft, view, changing: InFlight::default(), testing, unreachable_log }
     }
 
     /// The voters, in ascending order.
@@ -79,8 +88,8 @@ impl Members {
         self.view.metrics(|metrics| metrics.last_log_index > Some(0))
     }
 
-    /// On the leader: adds `node` as an observer, or promotes it if it `wants_vote` and has nearly
-    /// caught up. The change happens in the background; call again until it has.
+    /// On the leader: adds `node` as an observer, or promotes it if it `wants_vote`, has nearly
+    /// caught up and can be reached. The change happens in the background; call again until it has.
     pub fn admit(&self, node: BrokerId, wants_vote: bool) {
         let id = node_id(node);
         let change = self.view.metrics(|metrics| {
@@ -96,9 +105,39 @@ impl Members {
                 Some(_) => None,
             }
         });
-        if let Some(change) = change {
-            self.change_in_background(change);
+        match change {
+            Some(change @ Change::AddVoterIds(_)) => self.promote_in_background(node, change),
+            Some(change) => self.change_in_background(change),
+            None => {}
         }
+    }
+
+    fn promote_in_background(&self, node: BrokerId, change: Change) {
+        let Some(testing) = self.testing.lock().entry(node).or_default().begin_alone() else {
+            return;
+        };
+        let members = self.clone();
+        ottla_runtime::spawn(async move {
+            match members.can_reach(node).await {
+                true => members.change_in_background(change),
+                false => tokio::time::sleep(PROMOTION_BACKOFF).await,
+            }
+            drop(testing);
+        });
+    }
+
+    /// Whether `node` accepts connections. If not, it must not become a voter: no candidate could
+    /// ask for its vote, and nobody would vote for it.
+    async fn can_reach(&self, node: BrokerId) -> bool {
+        let is_reachable = self.view.peers.is_reachable(node).await;
+        if !is_reachable && self.unreachable_log.allows(monotonic_ms()) {
+            tracing::warn!(
+                %node,
+                "a controller stays an observer, because it accepts no connection from this node; \
+                 check its advertised.listeners"
+            );
+        }
+        is_reachable
     }
 
     /// On the leader: completes a change of voters that a previous leader left in joint consensus.
@@ -160,6 +199,9 @@ impl Members {
                 _ => Err(RoleChangeError::Unchanged),
             }
         })?;
+        if role == QuorumRole::Voter && !self.can_reach(node).await {
+            return Err(RoleChangeError::Unavailable);
+        }
         let changing = self.changing.begin_alone().ok_or(RoleChangeError::Unavailable)?;
         // The caller may be dropped, but a joint consensus must be completed.
         let raft = self.raft.clone();

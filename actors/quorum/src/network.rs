@@ -42,6 +42,16 @@ pub trait Peers: Send + Sync {
         Box::pin(async { true })
     }
 
+    /// The address of this node's controller listener, which it registers once there is a leader.
+    fn advertised_address(&self) -> Option<String> {
+        None
+    }
+
+    /// Like [`Self::is_reachable`], for the [address](Self::advertised_address) of a candidate.
+    fn is_reachable_at(&self, _address: &str) -> BoxFuture<bool> {
+        Box::pin(async { true })
+    }
+
     /// Whether this node, which is one of `voters`, should stand for election.
     fn may_campaign(&self, _voters: &[BrokerId]) -> bool {
         true
@@ -239,8 +249,9 @@ impl RaftNetworkV2<TypeConfig> for Client {
     }
 
     async fn vote(&mut self, request: VoteRequest, _: RPCOption) -> Rpc<VoteResponse> {
-        let voters = self.view.metrics(voters_of);
-        let (term, request) = (term_of(&request.vote), Request::Vote { request, voters });
+        let (voters, address) =
+            (self.view.metrics(voters_of), self.view.peers.advertised_address());
+        let (term, request) = (term_of(&request.vote), Request::Vote { request, voters, address });
         let mut response: VoteResponse =
             self.view.call(self.target, &request).await.map_err(unreachable)?;
         if term_of(&response.vote) > term {

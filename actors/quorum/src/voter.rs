@@ -53,6 +53,8 @@ pub(super) struct Voter {
     confirmed_term: AtomicU64,
     /// The term of the last leader that they have not, which is logged once.
     unconfirmed_term: AtomicU64,
+    /// The candidates that failed their last connection test.
+    unreachable: Mutex<BTreeSet<BrokerId>>,
 }
 
 impl Voter {
@@ -72,6 +74,7 @@ impl Voter {
             trust: Mutex::new(trust),
             confirmed_term: AtomicU64::new(0),
             unconfirmed_term: AtomicU64::new(0),
+            unreachable: Mutex::default(),
         }
     }
 
@@ -116,14 +119,15 @@ impl Voter {
 
     /// Responds to a request for this node's vote and last log id, which may be a pre-vote.
     pub(super) async fn handle_probe(&self, probe: Probe) -> io::Result<ProbeResponse> {
-        let is_outdone = probe.pre_vote_term.is_some() && self.may_be_outdone(&probe).await;
+        let would_refuse = probe.pre_vote_term.is_some()
+            && (self.may_be_outdone(&probe).await || self.is_still_unreachable(&probe).await);
         // A request from the leader may still be waiting for the disk.
         self.drain().await.map_err(stopped)?;
         let (vote, last_log_id) = (self.log.vote(), self.log.last_log_id());
         let granted = probe.pre_vote_term.map(|term| {
             let log = probe.last_log_id.cmp(&last_log_id);
             let request = PreVoteRequest { candidate: probe.sender, term, log };
-            !is_outdone
+            !would_refuse
                 && !self.view.is_leader()
                 && self.view.timer.lock().on_pre_vote_request(monotonic_ms(), request)
         });
@@ -148,12 +152,48 @@ impl Voter {
         })
     }
 
-    /// Responds to a candidate. `voters` are those of its membership.
+    /// Whether the sender of `probe` would fail the connection test again, and so raise the term in
+    /// vain. The others are spared the test here, because it takes a round trip.
+    async fn is_still_unreachable(&self, probe: &Probe) -> bool {
+        let has_failed = self.unreachable.lock().contains(&probe.sender);
+        has_failed && !self.can_reach(probe.sender, probe.address.as_deref()).await
+    }
+
+    /// Whether `candidate` accepts connections where this node will look for it once it leads.
+    /// Polls and commands go to the leader, so one that can only send would stop them all.
+    ///
+    /// Its registration does not tell: a voter that has moved may have to be elected before it can
+    /// register the address that it `advertises` now.
+    async fn can_reach(&self, candidate: BrokerId, advertises: Option<&str>) -> bool {
+        let is_reachable = match advertises {
+            _ if self.configured.contains(&candidate) => {
+                self.view.peers.is_reachable(candidate).await
+            }
+            Some(address) => self.view.peers.is_reachable_at(address).await,
+            // It runs 0.4.0, or has no listener and campaigns only because no other voter can win.
+            None => true,
+        };
+        let mut unreachable = self.unreachable.lock();
+        if is_reachable {
+            unreachable.remove(&candidate);
+        } else if unreachable.insert(candidate) {
+            tracing::warn!(
+                %candidate,
+                advertises,
+                "not voting for a controller that accepts no connection from this node; check \
+                 controller.quorum.voters here, and advertised.listeners there"
+            );
+        }
+        is_reachable
+    }
+
+    /// Responds to a candidate. `voters` are those of its membership, and it advertises `address`.
     /// Fails if the candidate cannot be checked now.
     pub(super) async fn handle_vote(
         &self,
         mut request: VoteRequest,
         voters: Vec<BrokerId>,
+        address: Option<String>,
     ) -> io::Result<VoteResponse> {
         let candidate = candidate_of(&request.vote);
         self.view.timer.lock().on_candidate(candidate, term_of(&request.vote).saturating_sub(1));
@@ -164,8 +204,7 @@ impl Voter {
         {
             return Err(io::ErrorKind::NotConnected.into());
         }
-        // Commands go to the leader, so one that can send but not be reached would stop them all.
-        if self.configured.contains(&candidate) && !self.view.peers.is_reachable(candidate).await {
+        if !self.can_reach(candidate, address.as_deref()).await {
             return Err(io::ErrorKind::NotConnected.into());
         }
         // openraft's lease is as long as a leader may write without a majority, which is too long
@@ -272,8 +311,13 @@ impl Voter {
     /// Probes all `voters` but this node and `candidate`.
     async fn probe_others(&self, voters: &BTreeSet<BrokerId>, candidate: BrokerId) -> Vec<Probed> {
         let sender = self.view.me;
-        let probe =
-            Request::Probe(Probe { sender, last_log_id: None, pre_vote_term: None, voters: None });
+        let probe = Request::Probe(Probe {
+            sender,
+            last_log_id: None,
+            pre_vote_term: None,
+            voters: None,
+            address: None,
+        });
         let others: Vec<_> =
             voters.iter().copied().filter(|id| ![sender, candidate].contains(id)).collect();
         let calls = others.into_iter().map(|id| self.view.call::<ProbeResponse>(id, &probe));
@@ -309,7 +353,8 @@ impl Voter {
         let pre_vote_term = Some(term_of(&self.log.vote()));
         // A restored node asks all voters itself, and may need only the pre-vote of an empty one.
         let voters = (self.trust() == LogTrust::Complete).then(|| view.metrics(voters_of));
-        let probe = Request::Probe(Probe { sender: view.me, last_log_id, pre_vote_term, voters });
+        let (sender, address) = (view.me, view.peers.advertised_address());
+        let probe = Request::Probe(Probe { sender, last_log_id, pre_vote_term, voters, address });
         Box::pin(async move {
             let response = view.call::<ProbeResponse>(voter, &probe).await.ok();
             let granted = response.and_then(|it| it.granted);

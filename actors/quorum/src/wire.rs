@@ -4,6 +4,7 @@
 //! request     kind i8 · …
 //!   0 vote      vote · last log id
 //!               tag 0: the candidate's voters · tag 1: its current term, in a pre-vote
+//!               · tag 2: the address that it advertises
 //!   1 append    vote · previous log id · entries, each as in the log · committed log id · token
 //!               tag 0: the leader has no majority · tag 1: chunk
 //!   2 snapshot  vote · last log id · membership · id · position i64 · bytes · is last
@@ -48,6 +49,8 @@ pub(super) enum Request {
         request: VoteRequest,
         /// The voters in the candidate's membership.
         voters: Vec<BrokerId>,
+        /// The address that the candidate advertises.
+        address: Option<String>,
     },
     Probe(Probe),
     Append(Append),
@@ -74,6 +77,8 @@ pub(super) struct Probe {
     /// The voters that an empty or restored node must reach before it grants the pre-vote. A
     /// restored sender names none.
     pub(super) voters: Option<Vec<BrokerId>>,
+    /// The address that the sender advertises, if it asks for a pre-vote.
+    pub(super) address: Option<String>,
 }
 
 #[derive(Debug)]
@@ -214,6 +219,10 @@ fn voters_tag(voters: &[BrokerId]) -> (u32, Writer) {
     tag(0, |out| out.list(voters, |out, id| out.i32(id.0)))
 }
 
+fn address_tag(address: &str) -> (u32, Writer) {
+    tag(2, |out| out.string(address))
+}
+
 fn put_vote(out: &mut Writer, vote: &Vote) {
     out.i64(term_of(vote).cast_signed());
     out.i32(candidate_of(vote).0);
@@ -331,11 +340,12 @@ fn read_append(fields: &mut Fields<'_>) -> Read<Request> {
 
 fn read_vote_request(fields: &mut Fields<'_>) -> Read<Request> {
     let (vote, last_log_id) = (read_vote(fields)?, read_id(fields)?);
-    let (mut voters, mut pre_vote_term) = (None, None);
+    let (mut voters, mut pre_vote_term, mut address) = (None, None, None);
     fields.tagged(|tag, field| {
         match tag {
             0 => voters = Some(field.list(|field| field.i32().map(BrokerId))?),
             1 => pre_vote_term = Some(field.i64()?.cast_unsigned()),
+            2 => address = Some(field.string()?),
             _ => {}
         }
         Ok(())
@@ -346,10 +356,12 @@ fn read_vote_request(fields: &mut Fields<'_>) -> Read<Request> {
             last_log_id,
             pre_vote_term,
             voters,
+            address,
         }),
         _ => Request::Vote {
             request: VoteRequest::new(vote, last_log_id),
             voters: voters.ok_or(Malformed)?,
+            address,
         },
     })
 }
@@ -368,18 +380,20 @@ impl Request {
     pub(super) fn encode(&self, wall_ms: i64) -> Bytes {
         let (mut out, mut tags) = (Writer::default(), Tags::new());
         match self {
-            Self::Vote { request, voters } => {
+            Self::Vote { request, voters, address } => {
                 out.i8(0);
                 put_vote(&mut out, &request.vote);
                 put_id(&mut out, request.last_log_id.as_ref());
                 tags.push(voters_tag(voters));
+                tags.extend(address.as_deref().map(address_tag));
             }
-            Self::Probe(Probe { sender, last_log_id, pre_vote_term, voters }) => {
+            Self::Probe(Probe { sender, last_log_id, pre_vote_term, voters, address }) => {
                 out.i8(0);
                 put_vote(&mut out, &Vote::new(0, node_id(*sender)));
                 put_id(&mut out, last_log_id.as_ref());
                 tags.extend(voters.as_deref().map(voters_tag));
                 tags.extend(pre_vote_term.map(|term| tag(1, |out| out.i64(term.cast_signed()))));
+                tags.extend(address.as_deref().map(address_tag));
             }
             Self::Append(append) => {
                 out.i8(1);

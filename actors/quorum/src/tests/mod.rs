@@ -90,6 +90,14 @@ impl Peers for Wire {
             wires.reach(from, to).is_ok()
         })
     }
+
+    fn advertised_address(&self) -> Option<String> {
+        Some(self.from.to_string())
+    }
+
+    fn is_reachable_at(&self, address: &str) -> BoxFuture<bool> {
+        self.is_reachable(BrokerId(address.parse().expect("a node id")))
+    }
 }
 
 struct Cluster {
@@ -300,7 +308,8 @@ fn committed_entries_survive_crashes_and_partitions() {
 
 #[test]
 fn a_voter_with_one_way_connectivity_is_not_elected() {
-    for deaf in VOTERS {
+    let settings: [fn(_, _) -> _; 2] = [Quorum::new, |_, peers| Quorum::new(Vec::new(), peers)];
+    for (deaf, quorum) in VOTERS.into_iter().flat_map(|id| settings.map(|it| (id, it))) {
         simulate(1, async || {
             let mut cluster = Cluster::start(1_000).await;
             cluster.commit("first").await;
@@ -309,13 +318,60 @@ fn a_voter_with_one_way_connectivity_is_not_elected() {
                 cluster.kill(id, Survival::Written).await;
             }
             for id in VOTERS {
-                cluster.open(id).await;
+                cluster.open_as(id, quorum).await;
             }
             let moved = cluster.wires.nodes.lock().remove(&deaf).expect("the node is running");
             cluster.commit("last").await;
             assert_ne!(moved.leader(), Some(deaf));
         });
     }
+}
+
+#[test]
+fn an_unreachable_candidate_stops_raising_the_term_and_is_elected_once_it_listens() {
+    simulate(1, async || {
+        let mut cluster = Cluster::start(1_000).await;
+        cluster.commit("first").await;
+        cluster.same_image().await;
+        let [deaf, other, gone] = cluster.roles();
+        cluster.kill(other, Survival::Written).await;
+        cluster.commit("longer").await;
+        for id in [deaf, gone] {
+            cluster.kill(id, Survival::Written).await;
+        }
+        for id in [other, deaf] {
+            cluster.open_as(id, |_, peers| Quorum::new(Vec::new(), peers)).await;
+        }
+        let node = cluster.wires.nodes.lock().remove(&deaf).expect("the node is running");
+        sleep(Duration::from_secs(5)).await;
+        let vote = node.node.log.vote();
+        sleep(Duration::from_secs(10)).await;
+        assert_eq!((node.leader(), node.node.log.vote()), (None, vote));
+        cluster.wires.nodes.lock().insert(deaf, node);
+        cluster.commit("last").await;
+    });
+}
+
+#[test]
+fn an_unreachable_observer_is_not_promoted() {
+    simulate(1, async || {
+        let cluster = Cluster::start(1_000).await;
+        cluster.commit("first").await;
+        let [leader, deaf, _] = cluster.roles();
+        let leader = cluster.running(leader);
+        leader.set_role(deaf, QuorumRole::Observer).await.expect("a follower is removed");
+        let is_promoted = async || {
+            leader.members().admit(deaf, true);
+            sleep(Duration::from_secs(2)).await;
+            leader.members().voters().contains(&deaf)
+        };
+        *cluster.wires.cut_off.lock() = Some(deaf);
+        assert!(!is_promoted().await);
+        let added = leader.set_role(deaf, QuorumRole::Voter).await;
+        assert_eq!(added, Err(RoleChangeError::Unavailable));
+        *cluster.wires.cut_off.lock() = None;
+        assert!(is_promoted().await);
+    });
 }
 
 #[test]

@@ -366,7 +366,8 @@ fn a_wiped_voter_grants_no_pre_vote_while_it_cannot_ask_a_third_voter() {
         sleep(Duration::from_secs(3)).await;
         let (three, two) = (Some(VOTERS.to_vec()), Some(vec![wiped, sender]));
         for (voters, is_granted) in [(three, false), (two, true), (None, true)] {
-            let probe = Probe { sender, last_log_id: None, pre_vote_term: Some(9), voters };
+            let probe =
+                Probe { sender, last_log_id: None, pre_vote_term: Some(9), voters, address: None };
             let request = Request::Probe(probe).encode(0);
             let response = cluster.running(wiped).handle_request(&request).await.unwrap();
             assert_eq!(ProbeResponse::decode(&response).unwrap().granted, Some(is_granted));

@@ -12,13 +12,15 @@ use bytes::Bytes;
 use ottla_cluster::timing::response_timeout_ms;
 use ottla_quorum::{BoxFuture, Peers};
 use ottla_runtime::{Child, LastResort, Route, Supervisor, tell, timeout};
-use ottla_wire::base::BrokerId;
+use ottla_wire::base::{BrokerId, host_and_port};
 use parking_lot::Mutex;
 use tokio::sync::{Semaphore, mpsc, oneshot};
 
 use super::connection::probe;
+use super::directory::parse_address;
 use super::peer::{MAX_IN_FLIGHT, PeerActor, PeerHandles, PeerRequest};
 use super::status::NodeStatus;
+use super::wire::Address;
 use crate::controller::CONTROL_CORE;
 use crate::controller::forwarding::Lane;
 
@@ -57,6 +59,16 @@ impl PeerSet {
     ) -> BoxFuture<io::Result<Bytes>> {
         let actor = self.actor(node, Some(lane)).filter(|_| !self.status.is_self_fenced());
         Box::pin(ask_voter(actor, request))
+    }
+
+    fn accepts_connections(&self, address: Option<Address>) -> BoxFuture<bool> {
+        let transport = Arc::clone(&self.handles.transport);
+        // A connection cannot leave the core that opens it.
+        let probed = ottla_runtime::spawn(async move {
+            let Some(address) = address else { return false };
+            probe(&*transport, &address).await.is_ok()
+        });
+        Box::pin(async { probed.await.unwrap_or(false) })
     }
 
     /// The actor for `node`, which starts at first use; `None` if its address is unknown.
@@ -98,14 +110,16 @@ impl Peers for PeerSet {
     }
 
     fn is_reachable(&self, node: BrokerId) -> BoxFuture<bool> {
-        let address = self.handles.directory.address_of(node);
-        let transport = Arc::clone(&self.handles.transport);
-        // A connection cannot leave the core that opens it.
-        let probed = ottla_runtime::spawn(async move {
-            let Some(address) = address else { return false };
-            probe(&*transport, &address).await.is_ok()
-        });
-        Box::pin(async { probed.await.unwrap_or(false) })
+        self.accepts_connections(self.handles.directory.address_of(node))
+    }
+
+    fn advertised_address(&self) -> Option<String> {
+        let listener = self.handles.directory.listener.as_ref()?;
+        Some(host_and_port(&listener.advertised_host, listener.advertised_port))
+    }
+
+    fn is_reachable_at(&self, address: &str) -> BoxFuture<bool> {
+        self.accepts_connections(parse_address(address))
     }
 
     fn may_campaign(&self, voters: &[BrokerId]) -> bool {
