@@ -4,6 +4,8 @@
 //! taking part in the replication of the metadata. A process that cannot serve stops doing so. The
 //! rule is the same for voters, observers and the active controller's own node.
 //!
+//! While a session lasts, the node's id belongs to that process, whichever controller is active.
+//!
 //! A refused connection fences a broker at once, and silence after the session timeout. Neither the
 //! time that a large message needs to reach a broker nor a pause of this node counts as silence.
 
@@ -34,6 +36,25 @@ pub struct Fence {
     pub broker: BrokerId,
     /// The reason, for the log.
     pub reason: &'static str,
+}
+
+/// A process that asks to replicate the metadata under a node's id.
+#[derive(Clone, Copy, Debug)]
+pub struct Applicant {
+    /// Its incarnation id.
+    pub incarnation: Uuid,
+    /// The registered process whose log directories it has locked, which therefore has ended; nil
+    /// if there is none. A node of 0.4.0 does not say.
+    pub predecessor: Option<Uuid>,
+}
+
+/// Why an [`Applicant`] cannot have the id of a registered process.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Refusal {
+    /// That process is running.
+    Running,
+    /// It has not been heard lately, but its session lasts.
+    InSession,
 }
 
 /// The liveness state machine. Every node keeps one, because any voter may be elected.
@@ -85,6 +106,12 @@ struct Holder {
     heard_ms: u64,
 }
 
+impl Holder {
+    fn is_live(self, now_ms: u64) -> bool {
+        now_ms < self.heard_ms + MIN_SESSION_MS
+    }
+}
+
 impl Contact {
     fn hear(&mut self, now_ms: u64, incarnation: Uuid) {
         (self.heard_ms, self.lost_ms) = (self.heard_ms.max(now_ms), None);
@@ -109,9 +136,8 @@ impl Contact {
 
     /// Gives the node's id to `incarnation`, unless another live one has it.
     fn claim(&mut self, now_ms: u64, incarnation: Uuid) -> bool {
-        let is_taken = self.holder.is_some_and(|it| {
-            it.incarnation != incarnation && now_ms < it.heard_ms + MIN_SESSION_MS
-        });
+        let is_taken =
+            self.holder.is_some_and(|it| it.incarnation != incarnation && it.is_live(now_ms));
         if !is_taken {
             self.holder = Some(Holder { incarnation, heard_ms: now_ms });
         }
@@ -166,6 +192,38 @@ impl Liveness {
         let contact = self.contact(node);
         contact.hear(now_ms, incarnation);
         contact.claim(now_ms, incarnation);
+    }
+
+    /// Decides, before [`Self::on_poll`], whether the id of `registered` is free for `applicant`.
+    /// A leader that `has_majority` ends a session by fencing. Any other goes by the time, because
+    /// it may need the applicant to regain a majority.
+    ///
+    /// # Errors
+    /// The id belongs to the registered process.
+    pub fn admit(
+        &mut self,
+        now_ms: u64,
+        registered: &BrokerImage,
+        applicant: Applicant,
+        has_majority: bool,
+    ) -> Result<(), Refusal> {
+        let (owner, session_ms) = (registered.incarnation_id, self.session_ms);
+        if registered.fenced {
+            return Ok(());
+        }
+        let contact = self.contact(registered.id);
+        if applicant.incarnation == owner {
+            // A clone of its disk, or a node of 0.4.0, may have polled first.
+            contact.holder.take_if(|holder| holder.incarnation != owner);
+            return Ok(());
+        }
+        let has_ended = applicant.predecessor.is_none_or(|it| it == owner)
+            || !has_majority && now_ms >= contact.heard_ms + session_ms;
+        match contact.holder {
+            _ if has_ended => Ok(()),
+            Some(it) if it.incarnation == owner && it.is_live(now_ms) => Err(Refusal::Running),
+            _ => Err(Refusal::InSession),
+        }
     }
 
     /// An observer has polled. Returns false, and ignores it, if another live process has its id.

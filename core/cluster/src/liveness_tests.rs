@@ -96,6 +96,47 @@ fn a_transfer_extends_the_session_once() {
     assert_eq!(run(&mut machine, 3 * START, |_, _| {}).unwrap().0, MIN_SESSION_MS);
 }
 
+const STRANGER: Applicant = Applicant { incarnation: SECOND, predecessor: Some(Uuid::nil()) };
+
+#[test]
+fn a_registered_process_keeps_its_id_until_it_is_fenced() {
+    let (mut machine, image) = (machine(), three_brokers());
+    let registered = image.broker(FAILING).unwrap();
+    let apply = |it: &mut Liveness, now_ms| it.admit(now_ms, registered, STRANGER, true);
+    assert_eq!(apply(&mut machine, START), Err(Refusal::InSession), "after an election");
+    assert!(machine.on_poll(START, FAILING, FIRST));
+    assert_eq!(apply(&mut machine, START), Err(Refusal::Running));
+    assert_eq!(apply(&mut machine, START + MIN_SESSION_MS), Err(Refusal::InSession), "a stall");
+    machine.on_session_closed(FAILING, FIRST);
+    assert_eq!(apply(&mut machine, START), Err(Refusal::InSession), "a lost connection");
+    let fenced = fence(&image, 2);
+    assert_eq!(machine.admit(START, fenced.broker(FAILING).unwrap(), STRANGER, true), Ok(()));
+}
+
+#[test]
+fn a_restart_on_the_same_disk_waits_for_no_session_and_a_clone_gives_way() {
+    let image = three_brokers();
+    let registered = image.broker(FAILING).unwrap();
+    for predecessor in [Some(FIRST), None] {
+        let (mut machine, next) = (machine(), Applicant { incarnation: SECOND, predecessor });
+        assert_eq!(machine.admit(START, registered, next, true), Ok(()));
+        assert!(machine.on_poll(START, FAILING, SECOND));
+        let owner = Applicant { incarnation: FIRST, ..STRANGER };
+        assert_eq!(machine.admit(START, registered, owner, true), Ok(()));
+        assert!(machine.on_poll(START, FAILING, FIRST));
+        assert!(!machine.on_poll(START, FAILING, SECOND));
+    }
+}
+
+#[test]
+fn a_leader_that_cannot_fence_frees_an_id_after_the_session_timeout() {
+    let (mut machine, image) = (Liveness::new(BrokerId(1), FIRST, 9_000), three_brokers());
+    machine.on_response(START, FAILING, FIRST);
+    let mut apply = |now_ms| machine.admit(now_ms, image.broker(FAILING).unwrap(), STRANGER, false);
+    assert_eq!(apply(START + 8_999), Err(Refusal::InSession));
+    assert_eq!(apply(START + 9_000), Ok(()));
+}
+
 #[test]
 fn one_live_process_holds_a_session() {
     let mut machine = machine();

@@ -6,7 +6,7 @@ use std::time::Duration;
 use actix::Addr;
 use arc_swap::ArcSwapOption;
 use ottla_client::Transport;
-use ottla_log::storage::{DirHealth, LogEnv};
+use ottla_log::storage::{DirHealth, LogDir, LogEnv};
 use ottla_metadata::{
     CLUSTER_METADATA, KafkaCluster, MetadataImage, MetadataImport, MetadataLevel,
 };
@@ -276,8 +276,11 @@ pub(crate) fn join_cluster(node: &Node, access: ClusterAccess) {
     let Some(settings) = node.settings.quorum.clone() else { return };
     let ClusterAccess { remembered, transport, broker_transport, listener, progress } = access;
     let identity = node.identity();
+    let last_run = |dir: &LogDir| dir.trust().incarnation.filter(|it| it.is_original);
+    let predecessor = node.storage.dirs().iter().find_map(|dir| Some(last_run(dir.log_dir())?.id));
     let parts = ClusterParts {
         identity,
+        predecessor: predecessor.unwrap_or_default(),
         settings,
         remembered,
         transport,

@@ -10,11 +10,11 @@ use bytes::Bytes;
 use kafka_protocol::error::ResponseError;
 use kafka_protocol::messages::{EnvelopeRequest, EnvelopeResponse};
 use ottla_cluster::bootstrap::Candidacy;
+use ottla_cluster::liveness::{Applicant, Refusal};
 use ottla_quorum::{BoxFuture, Consensus, RaftConsensus};
-use ottla_runtime::tell_to;
+use ottla_runtime::{monotonic_ms, tell_to};
 use tokio::sync::oneshot;
 
-use super::HOW_TO_JOIN;
 use super::directory::Directory;
 use super::origin::Origin;
 use super::sessions::ObserverSessions;
@@ -23,6 +23,7 @@ use super::wire::{
     DUPLICATE, ITSELF, Introduction, NodeIdentity, Poll, PollIntent, RESTORE_MISMATCH, Sender,
     is_inquiry, rejection,
 };
+use super::{HOW_TO_JOIN, WaitLog};
 use crate::controller::forwarding::{ForwardedBatch, is_forwarded};
 use crate::protocol::ConnectionInfo;
 
@@ -36,6 +37,7 @@ pub(super) struct Inbound {
     pub(super) controller: ArcSwapOption<Recipient<ForwardedBatch>>,
     /// Whether a request from another cluster has been logged.
     has_logged_foreign: AtomicBool,
+    waiting_log: WaitLog,
 }
 
 fn now(response: EnvelopeResponse) -> BoxFuture<EnvelopeResponse> {
@@ -50,7 +52,8 @@ impl Inbound {
         sessions: Arc<ObserverSessions>,
     ) -> Self {
         let (controller, has_logged_foreign) = (ArcSwapOption::empty(), AtomicBool::new(false));
-        Self { identity, directory, status, sessions, controller, has_logged_foreign }
+        let waiting_log = WaitLog::default();
+        Self { identity, directory, status, sessions, controller, has_logged_foreign, waiting_log }
     }
 
     /// Has this node's controller decide forwarded commands; `None` if it does not.
@@ -149,6 +152,36 @@ impl Inbound {
         }
     }
 
+    /// Fails if the node id of `sender` belongs to another process that has registered.
+    fn admit(
+        &self,
+        consensus: &RaftConsensus,
+        sender: Sender,
+        poll: &Poll,
+        has_majority: bool,
+    ) -> Result<(), ResponseError> {
+        let image = consensus.newest();
+        let Some(registered) = image.broker(sender.node_id) else { return Ok(()) };
+        let applicant =
+            Applicant { incarnation: sender.incarnation_id, predecessor: poll.predecessor };
+        let contacts = &self.sessions.contacts;
+        match contacts.update(|it, now_ms| it.admit(now_ms, registered, applicant, has_majority)) {
+            Ok(()) => Ok(()),
+            Err(Refusal::Running) => Err(DUPLICATE),
+            Err(Refusal::InSession) => {
+                if self.waiting_log.allows(monotonic_ms()) {
+                    tracing::info!(
+                        node = %sender.node_id,
+                        "a process with other log directories waits until the registered broker \
+                         with its node id is fenced"
+                    );
+                }
+                // The process tries again, whereas a duplicate would exit.
+                Err(ResponseError::NotController)
+            }
+        }
+    }
+
     /// Gives an observer its next message, or redirects it to the quorum leader.
     fn serve_observer(
         &self,
@@ -163,6 +196,10 @@ impl Inbound {
             let hint = leader.and_then(|leader| self.directory.address_of(leader));
             let hint = hint.map(|address| address.encode());
             return now(rejection(ResponseError::NotController).with_response_data(hint));
+        }
+        let has_majority = leader == Some(self.identity.node_id);
+        if let Err(error) = self.admit(consensus, sender, &poll, has_majority) {
+            return now(rejection(error));
         }
         let Some(queue) = self.sessions.on_poll(sender, connection, poll.response) else {
             return now(rejection(DUPLICATE));

@@ -127,6 +127,9 @@ pub(crate) fn is_responsive(silent_ms: i64) -> bool {
 /// The inputs of [`Cluster::start`].
 pub(crate) struct ClusterParts {
     pub(crate) identity: NodeIdentity,
+    /// The registered process that last used this node's log directories; nil if they are new, or
+    /// copies, whose originals that process may still be using.
+    pub(crate) predecessor: uuid::Uuid,
     pub(crate) settings: QuorumSettings,
     /// The metadata found on disk; `None` if the node joins a cluster that has already formed.
     pub(crate) remembered: Option<Arc<MetadataImage>>,
@@ -171,6 +174,7 @@ impl Cluster {
         };
         let observer = ObserverHandles {
             dropped_ms: Default::default(),
+            predecessor: parts.predecessor,
             identity: identity.clone(),
             transport: Arc::clone(&transport),
             directory: Arc::clone(&directory),

@@ -12,6 +12,7 @@ use ottla_cluster::lifecycle::{Duplicate, Lifecycle};
 use ottla_quorum::{Consensus, RaftConsensus};
 use ottla_runtime::{Child, ExitNotice, LastResort, Supervisor, monotonic_ms, run_later};
 use ottla_wire::base::Bug;
+use uuid::Uuid;
 
 use super::connection::PeerConnection;
 use super::directory::{Directory, expand, resolve};
@@ -37,6 +38,7 @@ const MAX_LEADERLESS_CHECKS: u32 = 3;
 /// What the [`ObserverActor`] uses.
 pub(super) struct ObserverHandles {
     pub(super) identity: NodeIdentity,
+    pub(super) predecessor: Uuid,
     pub(super) transport: Arc<dyn Transport>,
     pub(super) directory: Arc<Directory>,
     pub(super) status: Arc<NodeStatus>,
@@ -244,7 +246,7 @@ impl ObserverHandles {
                 peer.cluster_id == own.cluster_id && peer.incarnation_id != own.incarnation_id;
             return if is_duplicate { Ended::SameId } else { Ended::Closed };
         }
-        let mut poll = Poll { intent, response: None };
+        let mut poll = Poll { intent, response: None, predecessor: Some(self.predecessor) };
         let mut has_warned = false;
         loop {
             let Ok(response) = connection.call(&self.identity.envelope(poll.encode())).await else {

@@ -39,7 +39,7 @@ const FORGET_MS: u64 = 600_000;
 /// The observers that poll this node.
 pub(super) struct ObserverSessions {
     sessions: Mutex<BTreeMap<BrokerId, Session>>,
-    contacts: Arc<Contacts>,
+    pub(super) contacts: Arc<Contacts>,
 }
 
 struct Session {

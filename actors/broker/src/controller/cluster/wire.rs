@@ -6,6 +6,7 @@
 //!   no principal   asks for an introduction
 //!   no data        handshake; tag 0, empty: the sender only asks whether its node id is taken
 //!   data 0x40 …    an observer's poll: intent i8 · has response bool · response bytes
+//!                  · tag 0: the incarnation id of its predecessor
 //!   data 0x41 …    forwarded commands (`forwarding/wire.rs`)
 //!   other data     a quorum request
 //! sender           node id i32 · incarnation id · restore id, if it has metadata
@@ -37,6 +38,7 @@ pub(super) const DUPLICATE: ResponseError = ResponseError::DuplicateBrokerRegist
 const POLL: u8 = 0x40;
 
 const INQUIRY_TAG: i32 = 0;
+const PREDECESSOR_TAG: u32 = 0;
 const CANDIDACY_TAG: u32 = 0;
 pub(super) const ORIGIN_TAG: u32 = 1;
 
@@ -264,6 +266,8 @@ pub(super) struct Poll {
     pub(super) intent: PollIntent,
     /// The response to the previous message.
     pub(super) response: Option<Bytes>,
+    /// See [`ottla_cluster::liveness::Applicant::predecessor`].
+    pub(super) predecessor: Option<Uuid>,
 }
 
 impl Poll {
@@ -277,7 +281,12 @@ impl Poll {
         });
         out.bool(self.response.is_some());
         out.bytes(self.response.as_deref().unwrap_or_default());
-        out.no_tagged();
+        let predecessor = self.predecessor.map(|id| {
+            let mut field = Writer::default();
+            field.uuid(id);
+            (PREDECESSOR_TAG, field)
+        });
+        out.tagged(predecessor.into_iter().collect());
         out.into()
     }
 
@@ -291,8 +300,15 @@ impl Poll {
         };
         let (has_response, length) = (fields.bool().ok()?, fields.count().ok()?);
         let response = Bytes::copy_from_slice(fields.take(length).ok()?);
-        fields.no_tagged().ok()?;
-        Some(Self { intent, response: has_response.then_some(response) })
+        let mut predecessor = None;
+        let tagged = fields.tagged(|tag, field| {
+            if tag == PREDECESSOR_TAG {
+                predecessor = Some(field.uuid()?);
+            }
+            Ok(())
+        });
+        tagged.ok()?;
+        Some(Self { intent, response: has_response.then_some(response), predecessor })
     }
 }
 
@@ -304,7 +320,8 @@ mod tests {
     fn polls_and_leader_hints_round_trip() {
         for response in [None, Some(Bytes::new()), Some(Bytes::from_static(b"a response"))] {
             for intent in [PollIntent::Replicate, PollIntent::Vote, PollIntent::Leave] {
-                let poll = Poll { intent, response: response.clone() };
+                let poll =
+                    Poll { intent, response: response.clone(), predecessor: Some(Uuid::max()) };
                 assert_eq!(Poll::decode(&poll.encode()), Some(poll));
             }
         }
@@ -315,7 +332,9 @@ mod tests {
 
     #[test]
     fn the_previous_release_has_the_same_bytes() {
-        assert_eq!(*Poll { intent: PollIntent::Vote, response: None }.encode(), [0x40, 1, 0, 1, 0]);
+        let poll = Poll { intent: PollIntent::Vote, response: None, predecessor: None };
+        assert_eq!(*poll.encode(), [0x40, 1, 0, 1, 0]);
+        assert_eq!(Poll::decode(&poll.encode()), Some(poll));
         let encode = |is_formed, candidacy| {
             let introduction = Introduction { cluster_id: "c".to_owned(), is_formed, candidacy };
             introduction.response().response_data.unwrap()
