@@ -14,7 +14,7 @@ use openraft::{Config, ReadPolicy, SnapshotPolicy, StorageHelper};
 use ottla_log::storage::{JoiningMark, LogEnv};
 use ottla_metadata::{MetadataImage, MetadataRecord};
 use ottla_runtime::{monotonic_ms, random};
-use ottla_wire::base::{BrokerId, Bug, Offset, Tick};
+use ottla_wire::base::{BrokerId, Bug, LeaderEpoch, Offset, Tick};
 use tokio::sync::{mpsc, oneshot};
 
 use super::election::Leader;
@@ -28,7 +28,9 @@ use super::read::Reader;
 use super::rollback::LogTrust;
 use super::snapshots::Snapshots;
 use super::state_machine::StateMachine;
-use super::types::{HEARTBEAT_MS, Raft, RaftMembership, candidate_of, node_id, term_of};
+use super::types::{
+    HEARTBEAT_MS, Raft, RaftMembership, Vote, VoteRequest, candidate_of, log_id, node_id, term_of,
+};
 use super::view::{Metrics, View};
 use super::voter::Voter;
 use super::wire::{QuorumStatus, Request};
@@ -52,9 +54,13 @@ const WAITING_LOG_INTERVAL: Duration = Duration::from_secs(10);
 /// The pause before a starting node asks the leader again how far it must catch up.
 const CATCH_UP_BACKOFF: Duration = Duration::from_millis(50);
 
-/// The range from which the terms that a restored single voter skips are drawn.
+/// The range from which the number of terms is drawn that a voter skips to avoid used ones.
 const MIN_SKIPPED_TERMS: u64 = 1_000;
 const MAX_SKIPPED_TERMS: u64 = 100_000;
+
+fn skipped_terms() -> u64 {
+    MIN_SKIPPED_TERMS + random() % (MAX_SKIPPED_TERMS - MIN_SKIPPED_TERMS)
+}
 
 /// Where and how a node takes part in the quorum.
 #[derive(Clone, Debug)]
@@ -190,8 +196,7 @@ impl Storage {
         let is_single = voters == [node_id(me)];
         if is_single && self.trust == LogTrust::Restored {
             // No other voter can tell it which terms it has used since the copy was made.
-            let skipped = MIN_SKIPPED_TERMS + random() % (MAX_SKIPPED_TERMS - MIN_SKIPPED_TERMS);
-            self.log.skip_terms(me, skipped);
+            self.log.skip_terms(me, skipped_terms());
         } else if voters.len() > 1
             || is_single && self.membership.non_write_voter_ids().next().is_some()
         {
@@ -313,6 +318,27 @@ impl RaftConsensus {
                     Err(ConsensusError::Stopped)
                 }
             }
+        })
+    }
+
+    /// Moves a cluster that was just [bootstrapped](Self::bootstrap) to a random term, in case an
+    /// earlier one had the same id. Both would otherwise write their entries in the first term, and
+    /// the nodes of the earlier one would take this log for their own.
+    ///
+    /// # Errors
+    /// The node has stopped.
+    pub fn leave_first_term(&self) -> LocalBoxFuture<'_, Result<(), ConsensusError>> {
+        Box::pin(async move {
+            let Inbound { raft, view, .. } = &*self.node;
+            // openraft initializes only in term 0, and skips terms only for another node's request.
+            // That node does not campaign, so the vote elects nobody.
+            let (term, other) = (skipped_terms(), BrokerId(view.me.0 ^ 1));
+            let last = log_id(Offset::ZERO, LeaderEpoch(term.try_into().unwrap_or(i32::MAX)));
+            let mut request = VoteRequest::new(Vote::new(term, node_id(other)), Some(last));
+            let own = raft.with_raft_state(|state| *state.vote_ref()).await;
+            request.leadership_transfer_from = own.ok();
+            raft.vote(request).await.map_err(|_| ConsensusError::Stopped)?;
+            raft.trigger().elect(false).await.map_err(|_| ConsensusError::Stopped)
         })
     }
 

@@ -171,7 +171,7 @@ impl Actor for ControllerActor {
 
     fn started(&mut self, ctx: &mut Self::Context) {
         let (sender, receiver) = mpsc::channel(COMMITTED_QUEUE);
-        let start = open(self.context.raft.clone(), self.cluster.clone(), sender);
+        let start = open(self.context.clone(), self.cluster.clone(), sender);
         let start = start.into_actor(self).map(move |started, controller, ctx| match started {
             Ok((consensus, image)) => {
                 controller.on_log_applied(consensus, image, ctx);
@@ -222,10 +222,11 @@ impl Drop for ControllerActor {
 /// Opens the metadata log, and waits until it is applied. A voter responds to the others before
 /// that, because they may need it to elect a leader.
 async fn open(
-    settings: RaftSettings,
+    context: ControllerContext,
     cluster: Option<Arc<Cluster>>,
     committed: mpsc::Sender<ottla_quorum::Committed>,
 ) -> Result<(Arc<dyn Consensus>, Arc<MetadataImage>), ConsensusError> {
+    let ControllerContext { raft: settings, origin, .. } = context;
     let Some(cluster) = cluster else {
         let started = RaftConsensus::start(settings, committed, now()).await?;
         return Ok((Arc::new(started.consensus), started.image));
@@ -234,9 +235,13 @@ async fn open(
     let consensus = Arc::new(opened);
     cluster.publish(Some(Arc::clone(&consensus)));
     if consensus.may_bootstrap() {
-        match cluster.bootstrap.should_form().await {
-            true => consensus.bootstrap().await?,
-            false => consensus.skip_bootstrap(),
+        if cluster.bootstrap.should_form().await {
+            consensus.bootstrap().await?;
+            if origin.rules.settings.ottla_cluster_id.is_some() {
+                consensus.leave_first_term().await?;
+            }
+        } else {
+            consensus.skip_bootstrap();
         }
     }
     let image = consensus.catch_up().await?;

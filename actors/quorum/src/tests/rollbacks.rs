@@ -342,6 +342,29 @@ fn a_moved_voter_does_not_wait_for_a_removed_one_that_the_settings_still_list() 
 }
 
 #[test]
+fn an_observer_stops_if_its_only_voter_forms_the_cluster_again() {
+    for seed in 0..8 {
+        simulate(seed, async || {
+            let [voter, observer, _] = VOTERS;
+            let disks = [voter, observer].map(|id| (id, CrashDisk::new())).into();
+            let mut cluster = Cluster { wires: Arc::default(), disks, entries_per_snapshot: 1_000 };
+            cluster.open_as(observer, |_, peers| Quorum::existing(Vec::new(), peers)).await;
+            for formation in ["first", "second"] {
+                cluster.kill(voter, Survival::Written).await;
+                cluster.disks.insert(voter, CrashDisk::new());
+                cluster.open_as(voter, |_, peers| Quorum::new(vec![VOTERS[0]], peers)).await;
+                cluster.running(voter).leave_first_term().await.unwrap();
+                cluster.commit(formation).await;
+                cluster.running(voter).members().admit(observer, false);
+                sleep(Duration::from_secs(5)).await;
+            }
+            let error = cluster.running(observer).catch_up().await.expect_err("the node stops");
+            assert!(error.to_string().contains("lacks metadata that was committed"), "{error}");
+        });
+    }
+}
+
+#[test]
 fn a_leader_that_may_have_been_deposed_does_not_say_what_is_current() {
     let status = |silences: [i64; 3]| {
         let voters = VOTERS.into_iter().zip(silences);
