@@ -30,7 +30,11 @@ const REAL_VARIABLES: [&str; 8] = [
 ];
 
 /// Keys of which either may be set.
-const ALTERNATIVES: [[&str; 2]; 2] = [["broker.id", "node.id"], ["log.dir", "log.dirs"]];
+const ALTERNATIVES: [[&str; 2]; 3] = [
+    ["advertised.host.name", "advertised.listeners"],
+    ["broker.id", "node.id"],
+    ["log.dir", "log.dirs"],
+];
 
 /// An error for each misspelt key among the static settings.
 pub(super) fn errors(values: &Values) -> impl Iterator<Item = SettingError> {
@@ -199,6 +203,7 @@ mod tests {
             "listener.name.a.confluent.metadata.ssl.protocol",
             "$KAFKA_LOGS_DIRS $KAFKA_NODE_IP $KAFKA_PORTS $KAFKA_HOSTNAME $KAFKA_BROKER",
             "$KAFKA_LOGS_DIR",
+            "$KAFKA_ADVERTISED_HOSTNAME $KAFKA_ADVERTISED_LISTENERS=PLAINTEXT://a:1",
             "$OTTLA_BIN $OTTLA_VERSION $OTTLA_HOME $OTTLA_TEST_SEEDS $OTTLA_ENV_OTTLA_LOG_LEVEL",
             "$OTTLA_PORT=tcp://a:1 $OTTLA_HTTP_SERVICE_HOST $OTTLA_SERVICE_PORT_METRICS",
             "$OTTLA_METRICS_PORT=tcp://a:1 $OTTLA_HTTP_PORT_8081_TCP_PROTO=tcp",
