@@ -165,11 +165,31 @@ pub enum Bug {
     DeadLetterExpires,
     /// The offset of an idle group expires although the log still has its records.
     OffsetExpiresWithinLog,
+    /// A cold read during appends returns one step, however much was asked for.
+    ColdReadCutShort,
+    /// A move between log directories is completed only when little is left to sync.
+    MoveWaitsForIdleLog,
+    /// How far compaction has read is recorded only when its pass has ended.
+    CompactionRecordedLate,
+    /// A trim is acknowledged before the eligible leader replicas have it.
+    TrimIgnoresEligibleReplica,
+    /// A replica whose log could not be created counts as online.
+    LeaderWithoutLog,
+    /// A process that only asks whether its id is taken makes the voter count as restored.
+    InquiryCountsAsRestore,
+    /// A new controller gives a node id to the first process that polls it.
+    DuplicateReplacesBroker,
+    /// A broker sends commands only to the address in its own list of voters.
+    CommandsUseListedAddress,
+    /// The quorum's requests wait for memory behind those of clients.
+    QuorumSharesClientBudget,
+    /// A refused connection fences a broker also at an address that it no longer has.
+    OldAddressFencesBroker,
 }
 
 impl Bug {
     /// All bugs.
-    pub const ALL: [Self; 79] = [
+    pub const ALL: [Self; 89] = [
         Self::ReadTruncatesLog,
         Self::GapEndsLog,
         Self::RecoveryTruncatesTooMuch,
@@ -249,6 +269,16 @@ impl Bug {
         Self::WaitingJobExpires,
         Self::DeadLetterExpires,
         Self::OffsetExpiresWithinLog,
+        Self::ColdReadCutShort,
+        Self::MoveWaitsForIdleLog,
+        Self::CompactionRecordedLate,
+        Self::TrimIgnoresEligibleReplica,
+        Self::LeaderWithoutLog,
+        Self::InquiryCountsAsRestore,
+        Self::DuplicateReplacesBroker,
+        Self::CommandsUseListedAddress,
+        Self::QuorumSharesClientBudget,
+        Self::OldAddressFencesBroker,
     ];
 
     /// Whether this bug is enabled on the current thread.
