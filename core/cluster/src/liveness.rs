@@ -208,7 +208,7 @@ impl Liveness {
         has_majority: bool,
     ) -> Result<(), Refusal> {
         let (owner, session_ms) = (registered.incarnation_id, self.session_ms);
-        if registered.fenced {
+        if registered.fenced || Bug::DuplicateReplacesBroker.is_planted() {
             return Ok(());
         }
         let contact = self.contact(registered.id);

@@ -12,7 +12,7 @@ use ottla_config::Settings;
 use ottla_log::storage::Disk;
 use ottla_metadata::{DirectoryAssignment, ImageDelta, MetadataImage, ResourceType};
 use ottla_runtime::{ExitNotice, ReplyPort, Supervisor, log_levels, run_later};
-use ottla_wire::base::{BrokerId, Offset, TopicPartition};
+use ottla_wire::base::{BrokerId, Bug, Offset, TopicPartition};
 use uuid::Uuid;
 
 use super::assignments::{Assignments, FetcherStarted, Fetchers, Updates};
@@ -371,7 +371,8 @@ async fn host(
             let may_go_elsewhere = !dir.is_online()
                 && directory != dir.id()
                 && handles.storage.dir_at_startup(&partition).is_none()
-                && !has_log(&dir, &partition);
+                && !has_log(&dir, &partition)
+                && !Bug::LeaderWithoutLog.is_planted();
             if let Some(spec) = partitions.spec(&partition).filter(|_| may_go_elsewhere) {
                 tracing::warn!(%partition, "placing the new replica again: its directory failed");
                 partitions.stop(&partition, false).await;
@@ -394,7 +395,7 @@ fn has_log(dir: &StorageDir, partition: &TopicPartition) -> bool {
 /// The controller takes an unassigned replica for online, so a failed directory is always recorded.
 /// A working one is recorded only with the log, or the next start would report that as missing.
 fn must_record(dir: &StorageDir, assigned: Uuid, has_log: bool) -> bool {
-    has_log || assigned.is_nil() && !dir.is_online()
+    has_log || assigned.is_nil() && !dir.is_online() && !Bug::LeaderWithoutLog.is_planted()
 }
 
 #[cfg(test)]

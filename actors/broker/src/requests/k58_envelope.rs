@@ -4,6 +4,7 @@
 
 use kafka_protocol::messages::EnvelopeRequest;
 use ottla_metadata::acl::Subject;
+use ottla_wire::base::Bug;
 
 use super::Request;
 use crate::controller::cluster::Sender;
@@ -12,7 +13,9 @@ use crate::controller::cluster::Sender;
 pub(crate) fn handle(mut request: Request) {
     // Clients hold their budget while they wait for the quorum, as for the entry that fences a
     // follower. A node's first envelope is small enough to be read even when that is used up.
-    request.session.set_budget(&request.node.fetch_sessions.replication_memory);
+    if !Bug::QuorumSharesClientBudget.is_planted() {
+        request.session.set_budget(&request.node.fetch_sessions.replication_memory);
+    }
     let Ok(body) = request.decode::<EnvelopeRequest>() else { return };
     let Some(cluster) = request.node.controller.cluster() else { return };
     let (sender, response) = (Sender::of(&body), cluster.respond(&body, &request.session));

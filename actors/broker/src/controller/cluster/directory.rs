@@ -13,7 +13,7 @@ use ottla_config::{QuorumSettings, Voter};
 use ottla_metadata::MetadataImage;
 use ottla_quorum::Consensus;
 use ottla_runtime::timeout;
-use ottla_wire::base::BrokerId;
+use ottla_wire::base::{BrokerId, Bug};
 use parking_lot::Mutex;
 
 use super::ConsensusSlot;
@@ -116,7 +116,9 @@ impl Directory {
     /// ask that one, and tries every address that it knows.
     pub(super) fn routes_to(&self, id: BrokerId) -> Vec<Address> {
         let mut all = Vec::from_iter(self.address_of(id));
-        if self.consensus.load().as_ref().is_some_and(|it| it.leader() == Some(id)) {
+        if self.consensus.load().as_ref().is_some_and(|it| it.leader() == Some(id))
+            && !Bug::CommandsUseListedAddress.is_planted()
+        {
             let polled = self.polled.lock().clone().filter(|(node, _)| *node == id);
             let registered = self.newest().and_then(|image| self.registered(&image, id));
             for address in polled.map(|(_, address)| address).into_iter().chain(registered) {

@@ -12,7 +12,7 @@ use bytes::Bytes;
 use kafka_protocol::error::ResponseError;
 use ottla_client::{ClientError, Transport};
 use ottla_runtime::{ExitNotice, monotonic_ms};
-use ottla_wire::base::BrokerId;
+use ottla_wire::base::{BrokerId, Bug};
 use tokio::sync::oneshot;
 use uuid::Uuid;
 
@@ -60,6 +60,7 @@ impl PeerHandles {
     /// the connection open on which it polls this node.
     fn trusts_refusal(&self, node: BrokerId) -> bool {
         !self.directory.lacks_listener(node) && !self.sessions.connected().contains(&node)
+            || Bug::OldAddressFencesBroker.is_planted()
     }
 }
 

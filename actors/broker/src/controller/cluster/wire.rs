@@ -25,7 +25,7 @@ use kafka_protocol::messages::{EnvelopeRequest, EnvelopeResponse};
 use ottla_client::{Connection, IDENTITY_TAG};
 use ottla_cluster::bootstrap::{Answer, Candidacy};
 use ottla_wire::base::fields::{FieldError, Reader, Writer};
-use ottla_wire::base::{BrokerId, host_and_port};
+use ottla_wire::base::{BrokerId, Bug, host_and_port};
 use uuid::Uuid;
 
 /// The response of a process to its own request: its settings may list it under any name.
@@ -146,6 +146,7 @@ impl NodeIdentity {
 /// Whether `request` is an [inquiry](NodeIdentity::inquiry).
 pub(super) fn is_inquiry(request: &EnvelopeRequest) -> bool {
     request.unknown_tagged_fields.contains_key(&INQUIRY_TAG)
+        && !Bug::InquiryCountsAsRestore.is_planted()
 }
 
 /// What is wrong if `found` responds at the address of another node.
