@@ -15,8 +15,6 @@ from .tools import Failure, call, require, wait
 
 CALLGRIND = "--quiet --tool=callgrind --demangle=no --instr-atstart=no --compress-strings=no"
 ALLOCATORS = ("mi_malloc_aligned", "mi_zalloc_aligned", "mi_realloc_aligned")
-# A count needs no long run.
-LONGEST_SECONDS = 3
 APPLICATION = "application --partitions 12 --rate"
 ONE_AT_A_TIME = "produce --connections 1 --in-flight 1"
 LOADS = {
@@ -55,7 +53,7 @@ def control(cluster: Cluster, option: str) -> None:
 def profile(run: Run, cluster: Cluster, load: str) -> Figures:
     """The counts of a load: per record of an application, and otherwise per request."""
     control(cluster, "--zero")
-    result = cluster.bench(load, min(run.seconds, LONGEST_SECONDS))
+    result = cluster.bench(load, run.seconds)
     control(cluster, "--dump")
     dump = max(cluster.root.glob("callgrind.out.*.*"), key=lambda it: int(it.suffix[1:]))
     text = dump.read_text("utf-8")
@@ -76,18 +74,22 @@ def counts(run: Run, valgrind: str = "valgrind") -> None:
     """Instructions and allocations of one broker, alone and as one of three. Needs valgrind.
 
     They are per record of an application, and otherwise per request. Counts are steadier than
-    times, though a broker this slow gets larger batches.
+    times, though a broker this slow gets larger batches. It runs on one core, so that a count does
+    not depend on which core a connection gets. Each run also creates a topic, which adds a tenth
+    to a thousand requests: choose --seconds for many more.
     """
     for nodes, loads in LOADS.items():
         if wanted := list(filter(run.wants, loads)):
-            with run.cluster(under(valgrind, nodes, "offsets.topic.num.partitions=1")) as cluster:
-                wait("the first load", partial(cluster.bench, loads[0], 0.1))
-                control(cluster, "--instr=on")
-                # Callgrind translates code when it first runs, which would stall a measured load.
-                with suppress(Failure):
-                    cluster.bench(loads[0], 1)
+            setup = under(valgrind, nodes, "ottla.cores=1 offsets.topic.num.partitions=1")
+            with run.started(run.builds(), setup) as clusters:
+                for cluster in clusters:
+                    wait("the first load", partial(cluster.bench, loads[0], 0.1))
+                    control(cluster, "--instr=on")
+                    # Callgrind translates code when it first runs, which would stall a load.
+                    with suppress(Failure):
+                        cluster.bench(loads[0], 1)
                 for load in wanted:
-                    run.show("once", "ottla", load, profile(run, cluster, load))
+                    run.turns(load, clusters, partial(profile, run, load=load))
 
 
 def add_acls(cluster: Cluster, count: int) -> None:

@@ -126,11 +126,14 @@ class Run:
                 stack.enter_context(clusters[-1].running())
             yield clusters
 
+    def builds(self) -> dict[str, Path]:
+        """Each build of Ottla, by name."""
+        builds = enumerate(self.given.ottla, 1)
+        return {"ottla" if at == 1 else f"ottla-{at}": it for at, it in builds}
+
     def programs(self) -> dict[str, Path]:
         """Each build and Kafka, by name."""
-        builds = enumerate(self.given.ottla, 1)
-        programs = {"ottla" if at == 1 else f"ottla-{at}": it for at, it in builds}
-        return programs | ({KAFKA: self.kafka} if self.kafka else {})
+        return self.builds() | ({KAFKA: self.kafka} if self.kafka else {})
 
     def clusters(self, setup: Setup, floor: bool = False) -> AbstractContextManager[list[Cluster]]:
         """Runs a cluster of each build, of Kafka, and on request of the bare server."""
