@@ -8,7 +8,7 @@ use openraft::errors::ChangeMembershipError::UncommittedLeaderLog;
 use openraft::errors::{ClientWriteError, RaftError};
 use openraft::{ChangeMembers, EmptyNode};
 use ottla_runtime::{InFlight, monotonic_ms};
-use ottla_wire::base::{BrokerId, LogLimit};
+use ottla_wire::base::BrokerId;
 use parking_lot::Mutex;
 
 use super::types::{NodeId, Raft, RaftMembership, broker_id, node_id};
@@ -36,7 +36,6 @@ pub struct Members {
     /// The connection test of each observer that has asked for a vote. It is not part of a change,
     /// so that one which times out delays no other node.
     testing: Arc<Mutex<BTreeMap<BrokerId, InFlight>>>,
-    unreachable_log: Arc<LogLimit<60_000>>,
 }
 
 fn is_voter(members: &RaftMembership, id: NodeId) -> bool {
@@ -69,8 +68,7 @@ pub enum RoleChangeError {
 
 impl Members {
     pub(super) fn new(raft: Raft, view: Arc<View>) -> Self {
-        let (testing, unreachable_log) = Default::default();
-        Self { raft, view, changing: InFlight::default(), testing, unreachable_log }
+        Self { raft, view, changing: InFlight::default(), testing: Arc::default() }
     }
 
     /// The voters, in ascending order.
@@ -118,26 +116,13 @@ impl Members {
         };
         let members = self.clone();
         ottla_runtime::spawn(async move {
-            match members.can_reach(node).await {
-                true => members.change_in_background(change),
-                false => tokio::time::sleep(PROMOTION_BACKOFF).await,
+            if members.view.can_reach(node, None).await {
+                members.change_in_background(change);
+            } else {
+                tokio::time::sleep(PROMOTION_BACKOFF).await;
             }
             drop(testing);
         });
-    }
-
-    /// Whether `node` accepts connections. If not, it must not become a voter: no candidate could
-    /// ask for its vote, and nobody would vote for it.
-    async fn can_reach(&self, node: BrokerId) -> bool {
-        let is_reachable = self.view.peers.is_reachable(node).await;
-        if !is_reachable && self.unreachable_log.allows(monotonic_ms()) {
-            tracing::warn!(
-                %node,
-                "a controller stays an observer, because it accepts no connection from this node; \
-                 check its advertised.listeners"
-            );
-        }
-        is_reachable
     }
 
     /// On the leader: completes a change of voters that a previous leader left in joint consensus.
@@ -199,7 +184,7 @@ impl Members {
                 _ => Err(RoleChangeError::Unchanged),
             }
         })?;
-        if role == QuorumRole::Voter && !self.can_reach(node).await {
+        if role == QuorumRole::Voter && !self.view.can_reach(node, None).await {
             return Err(RoleChangeError::Unavailable);
         }
         let changing = self.changing.begin_alone().ok_or(RoleChangeError::Unavailable)?;

@@ -36,20 +36,16 @@ pub trait Peers: Send + Sync {
     /// [`RaftConsensus::handle_request`]: super::RaftConsensus::handle_request
     fn send(&self, voter: BrokerId, request: Bytes) -> BoxFuture<io::Result<Bytes>>;
 
-    /// Whether a voter accepts connections. The test must not queue behind requests: two candidates
-    /// test each other before they respond to each other.
-    fn is_reachable(&self, _voter: BrokerId) -> BoxFuture<bool> {
+    /// Whether `node` responds where this one will look for it, once it has registered the
+    /// [address](Self::advertised_address) that it `advertises`. The test must not queue behind
+    /// requests: two candidates test each other before they respond to each other.
+    fn is_reachable(&self, _node: BrokerId, _advertises: Option<&str>) -> BoxFuture<bool> {
         Box::pin(async { true })
     }
 
     /// The address of this node's controller listener, which it registers once there is a leader.
     fn advertised_address(&self) -> Option<String> {
         None
-    }
-
-    /// Like [`Self::is_reachable`], for the [address](Self::advertised_address) of a candidate.
-    fn is_reachable_at(&self, _address: &str) -> BoxFuture<bool> {
-        Box::pin(async { true })
     }
 
     /// Whether this node, which is one of `voters`, should stand for election.

@@ -332,13 +332,22 @@ impl RaftConsensus {
             let Inbound { raft, view, .. } = &*self.node;
             // openraft initializes only in term 0, and skips terms only for another node's request.
             // That node does not campaign, so the vote elects nobody.
-            let (term, other) = (skipped_terms(), BrokerId(view.me.0 ^ 1));
+            let (term, other) = (skipped_terms(), node_id(BrokerId(view.me.0 ^ 1)));
             let last = log_id(Offset::ZERO, LeaderEpoch(term.try_into().unwrap_or(i32::MAX)));
-            let mut request = VoteRequest::new(Vote::new(term, node_id(other)), Some(last));
-            let own = raft.with_raft_state(|state| *state.vote_ref()).await;
-            request.leadership_transfer_from = own.ok();
-            raft.vote(request).await.map_err(|_| ConsensusError::Stopped)?;
-            raft.trigger().elect(false).await.map_err(|_| ConsensusError::Stopped)
+            let stopped = |_| ConsensusError::Stopped;
+            // The request is refused if the first election has ended since `own` was read.
+            loop {
+                let own = raft.with_raft_state(|it| *it.vote_ref()).await.map_err(stopped)?;
+                if term_of(&own) >= MIN_SKIPPED_TERMS {
+                    return Ok(());
+                }
+                let mut request = VoteRequest::new(Vote::new(term, other), Some(last));
+                request.leadership_transfer_from = Some(own);
+                let response = raft.vote(request).await.map_err(|_| ConsensusError::Stopped)?;
+                if response.vote_granted {
+                    return raft.trigger().elect(false).await.map_err(stopped);
+                }
+            }
         })
     }
 

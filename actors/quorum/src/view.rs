@@ -1,6 +1,7 @@
 //! One node's view of the quorum, shared by its request handlers, its clients for the other nodes
 //! and its election task. It joins openraft's metrics with the lease and the election timer.
 
+use std::collections::BTreeSet;
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
@@ -61,6 +62,8 @@ pub(super) struct View {
     pub(super) timer: Mutex<ElectionTimer>,
     /// Wakes the election task when its deadline may have moved forward.
     pub(super) timer_changed: Notify,
+    /// The nodes that failed their last connection test.
+    unreachable: Mutex<BTreeSet<BrokerId>>,
     metrics: RwLock<WatchReceiverOf<TypeConfig, Metrics>>,
 }
 
@@ -73,6 +76,7 @@ impl View {
             lease: Mutex::new(Lease::new(random())),
             timer: Mutex::new(ElectionTimer::new(monotonic_ms(), me, leader, random())),
             timer_changed: Notify::new(),
+            unreachable: Mutex::default(),
             metrics: RwLock::new(TypeConfig::watch_channel(Metrics::new_initial(node_id(me))).1),
         }
     }
@@ -112,6 +116,29 @@ impl View {
     /// Whether this node is the working leader.
     pub(super) fn is_leader(&self) -> bool {
         self.leader().is_some_and(|leader| leader.id == self.me)
+    }
+
+    /// Tests the connection to `node`, which neither becomes a voter nor is elected if it fails.
+    /// Polls and commands go to the leader, so one that can only send would stop them all.
+    pub(super) async fn can_reach(&self, node: BrokerId, advertises: Option<&str>) -> bool {
+        let is_reachable = self.peers.is_reachable(node, advertises).await;
+        let mut unreachable = self.unreachable.lock();
+        if is_reachable {
+            unreachable.remove(&node);
+        } else if unreachable.insert(node) {
+            tracing::warn!(
+                %node,
+                advertises,
+                "this node cannot connect to a controller, and neither makes it a voter nor votes \
+                 for it; check controller.quorum.voters here, and advertised.listeners there"
+            );
+        }
+        is_reachable
+    }
+
+    /// Whether `node` failed its last [test](Self::can_reach).
+    pub(super) fn was_unreachable(&self, node: BrokerId) -> bool {
+        self.unreachable.lock().contains(&node)
     }
 
     /// Sends a request to another node and returns its response.

@@ -53,8 +53,6 @@ pub(super) struct Voter {
     confirmed_term: AtomicU64,
     /// The term of the last leader that they have not, which is logged once.
     unconfirmed_term: AtomicU64,
-    /// The candidates that failed their last connection test.
-    unreachable: Mutex<BTreeSet<BrokerId>>,
 }
 
 impl Voter {
@@ -74,7 +72,6 @@ impl Voter {
             trust: Mutex::new(trust),
             confirmed_term: AtomicU64::new(0),
             unconfirmed_term: AtomicU64::new(0),
-            unreachable: Mutex::default(),
         }
     }
 
@@ -155,36 +152,16 @@ impl Voter {
     /// Whether the sender of `probe` would fail the connection test again, and so raise the term in
     /// vain. The others are spared the test here, because it takes a round trip.
     async fn is_still_unreachable(&self, probe: &Probe) -> bool {
-        let has_failed = self.unreachable.lock().contains(&probe.sender);
-        has_failed && !self.can_reach(probe.sender, probe.address.as_deref()).await
+        self.view.was_unreachable(probe.sender)
+            && !self.can_reach(probe.sender, probe.address.as_deref()).await
     }
 
-    /// Whether `candidate` accepts connections where this node will look for it once it leads.
-    /// Polls and commands go to the leader, so one that can only send would stop them all.
-    ///
-    /// Its registration does not tell: a voter that has moved may have to be elected before it can
-    /// register the address that it `advertises` now.
+    /// Tests the connection to `candidate`. Its registration does not tell where: a voter that has
+    /// moved may have to be elected before it can register the address that it `advertises` now.
     async fn can_reach(&self, candidate: BrokerId, advertises: Option<&str>) -> bool {
-        let is_reachable = match advertises {
-            _ if self.configured.contains(&candidate) => {
-                self.view.peers.is_reachable(candidate).await
-            }
-            Some(address) => self.view.peers.is_reachable_at(address).await,
-            // It runs 0.4.0, or has no listener and campaigns only because no other voter can win.
-            None => true,
-        };
-        let mut unreachable = self.unreachable.lock();
-        if is_reachable {
-            unreachable.remove(&candidate);
-        } else if unreachable.insert(candidate) {
-            tracing::warn!(
-                %candidate,
-                advertises,
-                "not voting for a controller that accepts no connection from this node; check \
-                 controller.quorum.voters here, and advertised.listeners there"
-            );
-        }
-        is_reachable
+        // It runs 0.4.0, or has no listener and campaigns only because no other voter can win.
+        let has_no_address = advertises.is_none() && !self.configured.contains(&candidate);
+        has_no_address || self.view.can_reach(candidate, advertises).await
     }
 
     /// Responds to a candidate. `voters` are those of its membership, and it advertises `address`.

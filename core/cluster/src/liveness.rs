@@ -20,6 +20,10 @@ use crate::timing::{MIN_SESSION_MS, registered_session_ms, transfer_ms};
 /// A longer gap between ticks means that this node was paused and could not have heard anybody.
 const PAUSE_MS: u64 = 500;
 
+/// A broker counts as running if its registered process was heard this recently. Missing one only
+/// costs a comparison of logs.
+const RUNNING_WITHIN_MS: u64 = 500;
+
 /// How long a failover may take after a connection to a broker is lost.
 const FAILOVER_MS: u64 = 1_500;
 
@@ -38,13 +42,17 @@ pub struct Fence {
     pub reason: &'static str,
 }
 
+impl Fence {
+    /// The reason for fencing a broker before its session has ended.
+    pub const REFUSED: &str = "connection refused";
+}
+
 /// A process that asks to replicate the metadata under a node's id.
 #[derive(Clone, Copy, Debug)]
 pub struct Applicant {
     /// Its incarnation id.
     pub incarnation: Uuid,
-    /// The registered process whose log directories it has locked, which therefore has ended; nil
-    /// if there is none. A node of 0.4.0 does not say.
+    /// The registered process whose log directories it has locked, which therefore has ended.
     pub predecessor: Option<Uuid>,
 }
 
@@ -89,6 +97,8 @@ struct Contact {
     /// When that message must have arrived.
     arrival_ms: u64,
     holder: Option<Holder>,
+    /// The process that last took part in the replication. A handshake does not count.
+    replicating: Option<Holder>,
 }
 
 /// The session of one registration.
@@ -115,6 +125,7 @@ impl Holder {
 impl Contact {
     fn hear(&mut self, now_ms: u64, incarnation: Uuid) {
         (self.heard_ms, self.lost_ms) = (self.heard_ms.max(now_ms), None);
+        self.replicating = Some(Holder { incarnation, heard_ms: now_ms });
         if let Some(session) = &mut self.session
             && (incarnation == session.incarnation || Bug::SuccessorRenewsSession.is_planted())
         {
@@ -213,11 +224,11 @@ impl Liveness {
         }
         let contact = self.contact(registered.id);
         if applicant.incarnation == owner {
-            // A clone of its disk, or a node of 0.4.0, may have polled first.
+            // A clone of its disk may have polled first.
             contact.holder.take_if(|holder| holder.incarnation != owner);
             return Ok(());
         }
-        let has_ended = applicant.predecessor.is_none_or(|it| it == owner)
+        let has_ended = applicant.predecessor == Some(owner)
             || !has_majority && now_ms >= contact.heard_ms + session_ms;
         match contact.holder {
             _ if has_ended => Ok(()),
@@ -303,7 +314,7 @@ impl Liveness {
             let contact = self.contacts.entry(broker).or_default();
             let last_ms = contact.renewed_ms(now_ms, registered);
             if contact.refused_ms > last_ms {
-                out.push(Fence { broker, reason: "connection refused" });
+                out.push(Fence { broker, reason: Fence::REFUSED });
             } else if now_ms >= last_ms + self.session_ms + contact.allowance_ms
                 && now_ms >= self.earlier_leases_end_ms
             {
@@ -326,17 +337,19 @@ impl Liveness {
             && self.contacts.get(&node).is_some_and(|it| it.heard_ms > it.refused_ms)
     }
 
-    /// Whether the process that has `registered` is the one that was last heard under its id. A
-    /// successor replicates the metadata too, long before it has loaded its logs and can serve.
+    /// The brokers that can be relied on to serve: those whose registered process has just renewed
+    /// its session. A successor replicates the metadata too, long before it has loaded its logs.
     #[must_use]
-    pub fn hears_registered_process(&self, registered: &BrokerImage) -> bool {
-        let heard = match registered.id == self.node {
-            true => Some(self.incarnation),
-            false => self.contacts.get(&registered.id).and_then(|contact| {
-                Some(contact.holder.filter(|it| it.heard_ms >= contact.heard_ms)?.incarnation)
-            }),
+    pub fn running(&self, now_ms: u64, image: &MetadataImage) -> Vec<BrokerId> {
+        let heard = |id: BrokerId| {
+            if id == self.node {
+                return Some(self.incarnation);
+            }
+            let last = self.contacts.get(&id)?.replicating?;
+            (now_ms < last.heard_ms + RUNNING_WITHIN_MS).then_some(last.incarnation)
         };
-        heard == Some(registered.incarnation_id)
+        let running = image.brokers().filter(|it| heard(it.id) == Some(it.incarnation_id));
+        running.filter(|it| !it.fenced).map(|it| it.id).collect()
     }
 
     /// Whether so many of `voters` refuse connections that the others cannot form a majority.

@@ -96,7 +96,7 @@ fn a_transfer_extends_the_session_once() {
     assert_eq!(run(&mut machine, 3 * START, |_, _| {}).unwrap().0, MIN_SESSION_MS);
 }
 
-const STRANGER: Applicant = Applicant { incarnation: SECOND, predecessor: Some(Uuid::nil()) };
+const STRANGER: Applicant = Applicant { incarnation: SECOND, predecessor: None };
 
 #[test]
 fn a_registered_process_keeps_its_id_until_it_is_fenced() {
@@ -117,15 +117,13 @@ fn a_registered_process_keeps_its_id_until_it_is_fenced() {
 fn a_restart_on_the_same_disk_waits_for_no_session_and_a_clone_gives_way() {
     let image = three_brokers();
     let registered = image.broker(FAILING).unwrap();
-    for predecessor in [Some(FIRST), None] {
-        let (mut machine, next) = (machine(), Applicant { incarnation: SECOND, predecessor });
-        assert_eq!(machine.admit(START, registered, next, true), Ok(()));
-        assert!(machine.on_poll(START, FAILING, SECOND));
-        let owner = Applicant { incarnation: FIRST, ..STRANGER };
-        assert_eq!(machine.admit(START, registered, owner, true), Ok(()));
-        assert!(machine.on_poll(START, FAILING, FIRST));
-        assert!(!machine.on_poll(START, FAILING, SECOND));
-    }
+    let (mut machine, next) = (machine(), Applicant { predecessor: Some(FIRST), ..STRANGER });
+    assert_eq!(machine.admit(START, registered, next, true), Ok(()));
+    assert!(machine.on_poll(START, FAILING, SECOND));
+    let owner = Applicant { incarnation: FIRST, ..STRANGER };
+    assert_eq!(machine.admit(START, registered, owner, true), Ok(()));
+    assert!(machine.on_poll(START, FAILING, FIRST));
+    assert!(!machine.on_poll(START, FAILING, SECOND));
 }
 
 #[test]
@@ -151,18 +149,18 @@ fn one_live_process_holds_a_session() {
 }
 
 #[test]
-fn a_successor_that_has_not_registered_does_not_stand_for_its_predecessor() {
+fn a_broker_counts_as_running_only_through_its_registered_process() {
     let (mut machine, image) = (machine(), three_brokers());
-    let registered = image.broker(FAILING).unwrap();
-    assert!(!machine.hears_registered_process(registered));
+    let own = BrokerId(1);
+    machine.on_handshake(START, FAILING, FIRST);
+    assert_eq!(machine.running(START, &image), [own], "a handshake takes no disk");
     machine.on_response(START, FAILING, FIRST);
-    assert!(machine.hears_registered_process(registered));
-    for now_ms in [START + 1, START + MIN_SESSION_MS] {
-        machine.on_response(now_ms, FAILING, SECOND);
-        assert!(!machine.hears_registered_process(registered));
-    }
-    assert!(Liveness::new(FAILING, FIRST, 0).hears_registered_process(registered));
-    assert!(!Liveness::new(FAILING, SECOND, 0).hears_registered_process(registered));
+    assert_eq!(machine.running(START, &image), [own, FAILING]);
+    assert_eq!(machine.running(START, &fence(&image, 2)), [own]);
+    assert_eq!(machine.running(START + RUNNING_WITHIN_MS, &image), [own]);
+    machine.on_response(START, FAILING, SECOND);
+    assert_eq!(machine.running(START, &image), [own], "its successor is still loading");
+    assert!(Liveness::new(own, SECOND, 0).running(START, &image).is_empty());
 }
 
 #[test]

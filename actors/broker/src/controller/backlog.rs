@@ -93,8 +93,8 @@ impl ControllerActor {
             active_controller: self.quorum_leader(),
             awaits_brokers: self.awaits_brokers(),
         };
-        let corrected = self.without_starting_nodes(command);
-        let mut decision = corrected.as_ref().unwrap_or(command).decide(origin, basis);
+        let completed = self.with_running_brokers(command);
+        let mut decision = completed.as_ref().unwrap_or(command).decide(origin, basis);
         self.append_due_records(&mut decision.records, origin);
         decision
     }

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use actix::prelude::*;
+use ottla_cluster::liveness::Fence;
 use ottla_metadata::{MetadataImage, RegisterBrokerRecord, fence_brokers};
 use ottla_runtime::run_interval;
 use tokio::sync::oneshot;
@@ -47,22 +48,25 @@ impl ControllerActor {
         if unresponsive.is_empty() {
             return;
         }
+        debug_assert!(
+            unresponsive.iter().all(|fence| {
+                fence.reason != Fence::REFUSED
+                    || !image.broker(fence.broker).is_some_and(|it| cluster.is_polled_by(it))
+            }),
+            "a broker that is connected keeps its session: {unresponsive:?}"
+        );
         let brokers: Vec<_> = unresponsive.iter().map(|fence| fence.broker).collect();
         let records = fence_brokers(image, &brokers);
         self.submit(records, Waiter::Fencing(unresponsive), ctx);
     }
 
-    /// If `command` is a registration, the same without the nodes that only seem to be running. The
-    /// broker knows them from the quorum's status, which does not tell which process has responded.
-    pub(super) fn without_starting_nodes(&self, command: &Command) -> Option<Command> {
+    /// If `command` is a registration, the same with the brokers that are running now. Only the
+    /// active controller knows which process it hears under an id, so the sender's list is ignored.
+    pub(super) fn with_running_brokers(&self, command: &Command) -> Option<Command> {
         let Command::RegisterBroker { record, losses } = command else { return None };
         let (cluster, image) = (self.cluster.as_ref()?, self.pipeline.tip());
         let mut losses = losses.clone();
-        cluster.contacts.update(|liveness, _| {
-            let serves =
-                |id| image.broker(id).is_some_and(|it| liveness.hears_registered_process(it));
-            losses.running.retain(|id| serves(*id));
-        });
+        losses.running = cluster.contacts.update(|it, now_ms| it.running(now_ms, image));
         Some(Command::RegisterBroker { record: record.clone(), losses })
     }
 

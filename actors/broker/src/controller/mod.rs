@@ -171,7 +171,7 @@ impl Actor for ControllerActor {
 
     fn started(&mut self, ctx: &mut Self::Context) {
         let (sender, receiver) = mpsc::channel(COMMITTED_QUEUE);
-        let start = open(self.context.clone(), self.cluster.clone(), sender);
+        let start = open(self.context.raft.clone(), self.cluster.clone(), sender);
         let start = start.into_actor(self).map(move |started, controller, ctx| match started {
             Ok((consensus, image)) => {
                 controller.on_log_applied(consensus, image, ctx);
@@ -222,11 +222,10 @@ impl Drop for ControllerActor {
 /// Opens the metadata log, and waits until it is applied. A voter responds to the others before
 /// that, because they may need it to elect a leader.
 async fn open(
-    context: ControllerContext,
+    settings: RaftSettings,
     cluster: Option<Arc<Cluster>>,
     committed: mpsc::Sender<ottla_quorum::Committed>,
 ) -> Result<(Arc<dyn Consensus>, Arc<MetadataImage>), ConsensusError> {
-    let ControllerContext { raft: settings, origin, .. } = context;
     let Some(cluster) = cluster else {
         let started = RaftConsensus::start(settings, committed, now()).await?;
         return Ok((Arc::new(started.consensus), started.image));
@@ -237,7 +236,7 @@ async fn open(
     if consensus.may_bootstrap() {
         if cluster.bootstrap.should_form().await {
             consensus.bootstrap().await?;
-            if origin.rules.settings.ottla_cluster_id.is_some() {
+            if cluster.bootstrap.may_reuse_id() {
                 consensus.leave_first_term().await?;
             }
         } else {

@@ -12,16 +12,12 @@ use ottla_metadata::{
     BrokerImage, KnownPartitions, LogCondition, LossReport, MetadataImage, PartitionImage,
 };
 use ottla_runtime::blocking;
-use ottla_wire::base::{BrokerId, Bug, LeaderEpoch, TopicPartition};
+use ottla_wire::base::{Bug, LeaderEpoch, TopicPartition};
 use uuid::Uuid;
 
 use super::known_partitions;
 use crate::capped_list::CappedList;
 use crate::node::Node;
-
-/// A node counts as running if it was heard this recently. Missing one only costs a comparison of
-/// the logs.
-const RUNNING_WITHIN_MS: i64 = 500;
 
 /// What a log directory shows about the broker's previous run.
 #[derive(Clone, Copy, Debug)]
@@ -95,14 +91,12 @@ pub(super) async fn assess(node: &Node, previous: Arc<MetadataImage>, is_copy: b
         sole_replicas.retain(|partition| logs.get(partition) == Some(&LogCondition::Lost));
         log_sole_replicas_lost(sole_replicas);
     }
-    let has_crashed = logs.values().chain([&others]).any(|it| *it == LogCondition::Crashed);
-    let running = if has_crashed { running_nodes(node).await } else { Vec::new() };
     let saved = if is_takeover { None } else { saved_partitions(node).await };
     let previous = saved.unwrap_or_else(|| KnownPartitions::new(&previous, &image, node.broker_id));
     // Metadata that knows of a later run has also seen the leader epochs of that run.
     let may_reuse_epochs = is_copy && outdated.is_empty();
     let pending = unreported_pending(node);
-    LossReport { logs, others, pending, previous, running, may_reuse_epochs }
+    LossReport { logs, others, pending, previous, may_reuse_epochs, ..LossReport::default() }
 }
 
 /// Judges the logs of a broker outside a cluster, which has only its directories to go by.
@@ -136,15 +130,6 @@ fn worst_condition(node: &Node, outdated: &BTreeSet<Uuid>) -> LogCondition {
 fn unreported_pending(node: &Node) -> BTreeSet<TopicPartition> {
     let dirs = node.storage.dirs().iter();
     dirs.flat_map(|dir| dir.log_dir().progress().unreported_pending()).collect()
-}
-
-/// The nodes that the active controller has just heard from. It drops those that are starting.
-async fn running_nodes(node: &Node) -> Vec<BrokerId> {
-    let Some(cluster) = node.controller.cluster() else { return Vec::new() };
-    let status = cluster.quorum_status().await.unwrap_or_default();
-    let nodes = status.voters.into_iter().chain(status.observers);
-    let heard = nodes.filter(|node| (0..RUNNING_WITHIN_MS).contains(&node.silent_ms));
-    heard.map(|node| node.id).collect()
 }
 
 /// The ids of the directories that missed the end of the broker's last registered run.
@@ -251,7 +236,7 @@ mod tests {
             ..RegisterBrokerRecord::default()
         });
         let (image, _) = MetadataImage::default().apply(&[record]).unwrap();
-        BrokerImage::clone(image.broker(BrokerId::default()).unwrap())
+        BrokerImage::clone(image.broker(Default::default()).unwrap())
     }
 
     fn dir(run: u8, has_stopped: bool) -> DirEvidence {

@@ -280,7 +280,7 @@ pub(crate) fn join_cluster(node: &Node, access: ClusterAccess) {
     let predecessor = node.storage.dirs().iter().find_map(|dir| Some(last_run(dir.log_dir())?.id));
     let parts = ClusterParts {
         identity,
-        predecessor: predecessor.unwrap_or_default(),
+        predecessor,
         settings,
         remembered,
         transport,

@@ -12,14 +12,14 @@ use ottla_config::Settings;
 use ottla_log::storage::Disk;
 use ottla_metadata::{DirectoryAssignment, ImageDelta, MetadataImage, ResourceType};
 use ottla_runtime::{ExitNotice, ReplyPort, Supervisor, log_levels, run_later};
-use ottla_wire::base::{BrokerId, Bug, Offset, TopicPartition};
+use ottla_wire::base::{BrokerId, Bug, Offset};
 use uuid::Uuid;
 
 use super::assignments::{Assignments, FetcherStarted, Fetchers, Updates};
 use super::layout::MAX_THREADS_WITHOUT_SPREAD;
 use super::log_reports::LogReporter;
 use super::merge::Merger;
-use super::placement::{LostDirs, Placement};
+use super::placement::{LostDirs, Placement, has_log};
 use super::plan::{Hosted, Plan, Planner};
 use super::reconcile::reconcile_logs;
 use super::relocate::{self, RelocationHandles};
@@ -196,6 +196,11 @@ impl ReplicaManager {
         let handles = Arc::clone(&self.handles);
         let applied = async move {
             let directories = execute(&handles, plan, updates, is_registered).await;
+            debug_assert!(
+                !(is_registered && has_failed_dir)
+                    || reports_failed_replicas(&handles, &image, &directories),
+                "the controller takes a replica in a failed directory for online"
+            );
             if reconciles {
                 reconcile_logs(&handles, &image).await;
                 handles.groups.reconcile_offsets(&handles.coordinator_host());
@@ -342,7 +347,7 @@ async fn host(
             (actual != directory).then_some(assignment)
         };
         if let Some(dir) = partitions.dir(&partition) {
-            let is_due = || must_record(&dir, directory, has_log(&dir, &partition));
+            let is_due = || must_record(&dir, directory, has_log(&dir, &partition) == Some(true));
             chosen.extend(assignment(dir.id()).filter(|_| is_registered && is_due()));
             partitions.update(spec);
             continue;
@@ -371,7 +376,7 @@ async fn host(
             let may_go_elsewhere = !dir.is_online()
                 && directory != dir.id()
                 && handles.storage.dir_at_startup(&partition).is_none()
-                && !has_log(&dir, &partition)
+                && has_log(&dir, &partition) == Some(false)
                 && !Bug::LeaderWithoutLog.is_planted();
             if let Some(spec) = partitions.spec(&partition).filter(|_| may_go_elsewhere) {
                 tracing::warn!(%partition, "placing the new replica again: its directory failed");
@@ -386,16 +391,31 @@ async fn host(
     unplaced
 }
 
-fn has_log(dir: &StorageDir, partition: &TopicPartition) -> bool {
-    matches!(dir.log_dir().has_partition_dir(partition), Ok(true))
-}
-
 /// Whether the metadata must place a replica in `dir`, where it runs, instead of in `assigned`.
 ///
 /// The controller takes an unassigned replica for online, so a failed directory is always recorded.
 /// A working one is recorded only with the log, or the next start would report that as missing.
 fn must_record(dir: &StorageDir, assigned: Uuid, has_log: bool) -> bool {
     has_log || assigned.is_nil() && !dir.is_online() && !Bug::LeaderWithoutLog.is_planted()
+}
+
+/// Whether each replica in a directory that `image` knows to have failed has a directory in `image`
+/// or in `chosen`.
+fn reports_failed_replicas(
+    handles: &ReplicaHandles,
+    image: &MetadataImage,
+    chosen: &[DirectoryAssignment],
+) -> bool {
+    let (id, partitions) = (handles.broker_id, &handles.partitions);
+    let has_failed = |dir: Uuid| image.broker(id).is_some_and(|it| !it.log_dirs.contains(&dir));
+    partitions.list().iter().all(|it| {
+        let replica = (partitions.topic_id(it), it.partition);
+        !partitions.dir(it).is_some_and(|dir| !dir.is_online() && has_failed(dir.id()))
+            || image
+                .partition(&it.topic, it.partition)
+                .is_none_or(|it| !it.directory_of(id).is_nil())
+            || chosen.iter().any(|it| (Some(it.topic_id), it.partition) == replica)
+    })
 }
 
 #[cfg(test)]

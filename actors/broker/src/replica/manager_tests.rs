@@ -341,6 +341,8 @@ async fn a_lost_directory_takes_its_partitions_offline_and_no_others() {
 struct FailsInB {
     inner: CrashDisk,
     creates_directories: bool,
+    /// Whether it cannot even tell what exists there.
+    is_unreadable: bool,
     /// Whether the error is one that leaves the log directory online.
     is_transient: Arc<AtomicBool>,
 }
@@ -353,7 +355,7 @@ impl DiskLayer for FailsInB {
     fn before(&self, call: DiskCall<'_>) -> std::io::Result<()> {
         let fails = match call {
             DiskCall::CreateDir(_) => !self.creates_directories,
-            _ => matches!(call, DiskCall::Open(..)),
+            _ => self.is_unreadable || matches!(call, DiskCall::Open(..)),
         };
         if !fails || !call.path().to_string_lossy().starts_with("/b/t-") {
             Ok(())
@@ -380,6 +382,15 @@ async fn a_new_log_goes_to_another_directory_if_the_first_fails() {
         assert_eq!(state().leader, node.broker_id);
     }
     drop(node);
+    broker.stop().await;
+}
+
+#[actix::test]
+async fn a_new_log_avoids_a_directory_that_cannot_be_read() {
+    let disk = FailsInB { is_unreadable: true, ..FailsInB::default() };
+    let broker = start_in("/a,/b", disk.clone(), "refuse").await.unwrap();
+    create(broker.node(), "t", 2).await;
+    assert!(["/a/t-0", "/a/t-1"].iter().all(|log| disk.inner.exists(Path::new(log)).unwrap()));
     broker.stop().await;
 }
 

@@ -34,6 +34,11 @@ impl LostDirs {
     }
 }
 
+/// Whether `dir` has any part of the log of `partition`; `None` if it cannot be read.
+pub(super) fn has_log(dir: &StorageDir, partition: &TopicPartition) -> Option<bool> {
+    dir.log_dir().has_partition_dir(partition).ok()
+}
+
 /// Chooses directories for one batch of replicas. It counts its own choices, because their logs are
 /// not open yet.
 pub(super) struct Placement<'a> {
@@ -64,7 +69,7 @@ impl<'a> Placement<'a> {
         partition: &TopicPartition,
         assigned: Uuid,
     ) -> Option<Arc<StorageDir>> {
-        let has_log = |dir: &StorageDir| dir.log_dir().has_partition_dir(partition).ok();
+        let has_log = |dir: &StorageDir| has_log(dir, partition);
         let preferred = self.relocations.take_preferred_dir(partition).filter(|dir| {
             // An existing log stays in its directory.
             dir.is_online() && self.storage.dirs().iter().all(|dir| has_log(dir) == Some(false))
@@ -87,7 +92,10 @@ impl<'a> Placement<'a> {
                     let is_cordoned = self.cordoned.iter().any(|it| it == dir.log_dir().path());
                     let measure = || dir.pressure(DiskPressure::None);
                     let pressure = *self.pressures.entry(dir.id()).or_insert_with(measure);
-                    (is_cordoned, pressure, self.logs.get(&dir.id()).copied().unwrap_or(0))
+                    // An idle disk may have failed unnoticed.
+                    let is_unreadable = dirs.is_some() && has_log(dir).is_none();
+                    let logs = self.logs.get(&dir.id()).copied().unwrap_or(0);
+                    (is_unreadable, is_cordoned, pressure, logs)
                 })?
             }
         };

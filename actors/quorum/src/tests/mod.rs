@@ -83,7 +83,7 @@ impl Peers for Wire {
         Box::pin(async move { timeout(REQUEST_TIMEOUT, exchange).await? })
     }
 
-    fn is_reachable(&self, to: BrokerId) -> BoxFuture<bool> {
+    fn is_reachable(&self, to: BrokerId, _: Option<&str>) -> BoxFuture<bool> {
         let (from, wires) = (self.from, Arc::clone(&self.wires));
         Box::pin(async move {
             sleep(wires.delay(from, to, 0) * 2).await;
@@ -93,10 +93,6 @@ impl Peers for Wire {
 
     fn advertised_address(&self) -> Option<String> {
         Some(self.from.to_string())
-    }
-
-    fn is_reachable_at(&self, address: &str) -> BoxFuture<bool> {
-        self.is_reachable(BrokerId(address.parse().expect("a node id")))
     }
 }
 
@@ -476,7 +472,7 @@ impl Peers for PanicOnPreVote {
         Box::pin(async { Err(io::ErrorKind::ConnectionRefused.into()) })
     }
 
-    fn is_reachable(&self, _: BrokerId) -> BoxFuture<bool> {
+    fn is_reachable(&self, _: BrokerId, _: Option<&str>) -> BoxFuture<bool> {
         Box::pin(async { false })
     }
 }

@@ -1,6 +1,6 @@
 //! The addresses of the controllers: from the settings, their registrations or ZooKeeper.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,6 +15,7 @@ use ottla_quorum::Consensus;
 use ottla_runtime::timeout;
 use ottla_wire::base::{BrokerId, Bug};
 use parking_lot::Mutex;
+use uuid::Uuid;
 
 use super::ConsensusSlot;
 use super::connection::PeerConnection;
@@ -38,8 +39,15 @@ pub(super) struct Directory {
     pub(super) published: ArcSwap<BTreeMap<BrokerId, Address>>,
     /// The bootstrap servers at which voters have responded after their registered address failed.
     pub(super) discovered: Mutex<BTreeMap<BrokerId, Address>>,
-    /// The controller that last accepted a poll of this node, and where.
-    pub(super) polled: Mutex<Option<(BrokerId, Address)>>,
+    /// Where each controller has responded to this node.
+    pub(super) proven: Mutex<BTreeMap<BrokerId, Proven>>,
+}
+
+/// The addresses at which the latest process of a controller has identified itself.
+#[derive(Default)]
+pub(super) struct Proven {
+    incarnation: Uuid,
+    addresses: BTreeSet<Address>,
 }
 
 /// Parses `host:port`, with brackets around an IPv6 host.
@@ -111,17 +119,60 @@ impl Directory {
             .or_else(|| self.registered(self.remembered.as_ref()?, id))
     }
 
+    /// Where this node will look for `id` once that has registered the address that it `advertises`.
+    pub(super) fn future_address(&self, id: BrokerId, advertises: Option<&str>) -> Option<Address> {
+        self.configured(id).or_else(|| parse_address(advertises?)).or_else(|| self.address_of(id))
+    }
+
+    /// The process `incarnation` of controller `id` has responded at `address`.
+    pub(super) fn on_response(&self, id: BrokerId, incarnation: Uuid, address: &Address) {
+        let mut all = self.proven.lock();
+        let proven = all.entry(id).or_default();
+        if std::mem::replace(&mut proven.incarnation, incarnation) != incarnation {
+            proven.addresses.clear();
+        }
+        proven.addresses.insert(address.clone());
+    }
+
+    /// The process of `id` that has responded at `address`, if the latest one has.
+    pub(super) fn found_at(&self, id: BrokerId, address: &Address) -> Option<Uuid> {
+        let all = self.proven.lock();
+        all.get(&id).filter(|it| it.addresses.contains(address)).map(|it| it.incarnation)
+    }
+
+    /// Whether a refusal at `address` shows that the registered process of `id` has ended. Unless
+    /// that has responded there, the address may be outdated or may never have worked. It then
+    /// counts only for a voter, and only if that is not at its registered address instead.
+    pub(super) async fn trusts_refusal(
+        &self,
+        transport: &dyn Transport,
+        cluster_id: &str,
+        id: BrokerId,
+        address: &Address,
+    ) -> bool {
+        let Some(image) = self.newest() else { return true };
+        let Some(node) = image.broker(id) else { return true };
+        if self.found_at(id, address) == Some(node.incarnation_id)
+            || Bug::OldAddressFencesBroker.is_planted()
+        {
+            return true;
+        }
+        let votes =
+            self.consensus.load().as_ref().is_some_and(|it| it.members().voters().contains(&id));
+        let Some(registered) = self.registered(&image, id).filter(|_| votes) else { return false };
+        registered == *address || identify(transport, &registered, cluster_id, id).await.is_none()
+    }
+
     /// The addresses to try for `id`, in order. A node keeps its session by polling the active
     /// controller or by responding to it, whatever its own file says. So it must also be able to
     /// ask that one, and tries every address that it knows.
     pub(super) fn routes_to(&self, id: BrokerId) -> Vec<Address> {
         let mut all = Vec::from_iter(self.address_of(id));
-        if self.consensus.load().as_ref().is_some_and(|it| it.leader() == Some(id))
-            && !Bug::CommandsUseListedAddress.is_planted()
-        {
-            let polled = self.polled.lock().clone().filter(|(node, _)| *node == id);
+        let leads = self.consensus.load().as_ref().is_some_and(|it| it.leader() == Some(id));
+        if leads && !Bug::CommandsUseListedAddress.is_planted() {
+            let proven = self.proven.lock().get(&id).map(|it| it.addresses.clone());
             let registered = self.newest().and_then(|image| self.registered(&image, id));
-            for address in polled.map(|(_, address)| address).into_iter().chain(registered) {
+            for address in proven.into_iter().flatten().chain(registered) {
                 if !all.contains(&address) {
                     all.push(address);
                 }
@@ -193,10 +244,21 @@ pub(super) async fn find_node(
         expand(&name, &resolve(transport, host).await)
     });
     let checks = join_all(expanded).await.into_iter().flatten().map(|address| async move {
-        let connection = PeerConnection::open(transport, &address).await.ok()?;
-        connection.peer.as_ref()?.mismatch(cluster_id, id).is_none().then_some(address)
+        identify(transport, &address, cluster_id, id).await.map(|_| address)
     });
     join_all(checks).await.into_iter().flatten().next()
+}
+
+/// The incarnation id of the process at `address`, if it is node `id` of this cluster.
+pub(super) async fn identify(
+    transport: &dyn Transport,
+    address: &Address,
+    cluster_id: &str,
+    id: BrokerId,
+) -> Option<Uuid> {
+    let connection = PeerConnection::open(transport, address).await.ok()?;
+    let peer = connection.peer.as_ref()?;
+    peer.mismatch(cluster_id, id).is_none().then_some(peer.incarnation_id)
 }
 
 /// The IP addresses of `host`, sorted; empty if it does not resolve.

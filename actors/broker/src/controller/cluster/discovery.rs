@@ -321,6 +321,12 @@ impl Bootstrap {
         }
     }
 
+    /// Whether an earlier cluster may have had this id. Only several voters draw theirs together;
+    /// any other may come from the settings, from `ottla storage format` or from a log directory.
+    pub(crate) fn may_reuse_id(&self) -> bool {
+        ProvisionalIds::of(&self.directory.settings).is_none_or(|ids| !ids.has(&self.cluster_id))
+    }
+
     /// Resolves when another voter's cluster id takes precedence over a provisional one.
     pub(crate) async fn superseded(&self) {
         self.superseded.notified().await;

@@ -202,6 +202,12 @@ impl Inbound {
             return now(rejection(error));
         }
         let Some(queue) = self.sessions.on_poll(sender, connection, poll.response) else {
+            debug_assert!(
+                consensus.newest().broker(sender.node_id).is_none_or(|registered| {
+                    registered.fenced || registered.incarnation_id != sender.incarnation_id
+                }),
+                "a broker keeps its id until it is fenced: {sender:?}"
+            );
             return now(rejection(DUPLICATE));
         };
         let id = sender.node_id;
@@ -209,7 +215,7 @@ impl Inbound {
             self.sessions.end(id);
             return now(EnvelopeResponse::default());
         }
-        // The other voters must be able to reach a voter.
+        // A controller that is not listed cannot be tested before it has registered its address.
         let promote = poll.intent == PollIntent::Vote && self.directory.address_of(id).is_some();
         consensus.members().admit(id, promote);
         let connection = connection.id;

@@ -127,9 +127,9 @@ pub(crate) fn is_responsive(silent_ms: i64) -> bool {
 /// The inputs of [`Cluster::start`].
 pub(crate) struct ClusterParts {
     pub(crate) identity: NodeIdentity,
-    /// The registered process that last used this node's log directories; nil if they are new, or
-    /// copies, whose originals that process may still be using.
-    pub(crate) predecessor: uuid::Uuid,
+    /// The registered process that last used this node's log directories; `None` if they are new,
+    /// or copies, whose originals that process may still be using.
+    pub(crate) predecessor: Option<uuid::Uuid>,
     pub(crate) settings: QuorumSettings,
     /// The metadata found on disk; `None` if the node joins a cluster that has already formed.
     pub(crate) remembered: Option<Arc<MetadataImage>>,
@@ -163,7 +163,7 @@ impl Cluster {
             consensus: Arc::clone(&voter),
             published: Default::default(),
             discovered: Default::default(),
-            polled: Default::default(),
+            proven: Default::default(),
         });
         let handles = PeerHandles {
             identity: identity.clone(),
@@ -193,7 +193,7 @@ impl Cluster {
         let peers = Arc::new(peers);
         Arc::new(Self {
             token: NodeToken::random(),
-            probes: Arc::new(Probes::new(Arc::clone(&transport), Arc::clone(&contacts))),
+            probes: Arc::new(Probes::new(Arc::clone(&transport), Arc::clone(&inbound.sessions))),
             attempts: AtomicU64::new(0),
             identity,
             transport,
@@ -247,8 +247,8 @@ impl Cluster {
     }
 
     /// Sends a handshake to the addresses at which the other nodes expect this one, and tells the
-    /// lifecycle if another incarnation responds there.
-    /// That one distrusts its own log afterwards, unless this process has yet to join the quorum.
+    /// lifecycle if another incarnation responds there. That one distrusts its own log afterwards,
+    /// unless this process has yet to join the quorum.
     pub(crate) async fn verify_own_addresses(&self) {
         let has_joined = self.voter.load().is_some();
         let request = if has_joined { self.identity.handshake() } else { self.identity.inquiry() };
@@ -302,6 +302,11 @@ impl Cluster {
             probes.extend(silent.filter_map(|it| self.probes.check(it)));
         }
         probes
+    }
+
+    /// Whether the registered process of `broker` has a connection on which it polls this node.
+    pub(super) fn is_polled_by(&self, broker: &BrokerImage) -> bool {
+        self.inbound.sessions.connected_process(broker.id) == Some(broker.incarnation_id)
     }
 
     /// Sends the commands that other nodes forward to `controller`; `None` while there is none.

@@ -38,7 +38,7 @@ const MAX_LEADERLESS_CHECKS: u32 = 3;
 /// What the [`ObserverActor`] uses.
 pub(super) struct ObserverHandles {
     pub(super) identity: NodeIdentity,
-    pub(super) predecessor: Uuid,
+    pub(super) predecessor: Option<Uuid>,
     pub(super) transport: Arc<dyn Transport>,
     pub(super) directory: Arc<Directory>,
     pub(super) status: Arc<NodeStatus>,
@@ -246,7 +246,7 @@ impl ObserverHandles {
                 peer.cluster_id == own.cluster_id && peer.incarnation_id != own.incarnation_id;
             return if is_duplicate { Ended::SameId } else { Ended::Closed };
         }
-        let mut poll = Poll { intent, response: None, predecessor: Some(self.predecessor) };
+        let mut poll = Poll { intent, response: None, predecessor: self.predecessor };
         let mut has_warned = false;
         loop {
             let Ok(response) = connection.call(&self.identity.envelope(poll.encode())).await else {
@@ -256,8 +256,14 @@ impl ObserverHandles {
             match ResponseError::try_from_code(response.error_code) {
                 None => {
                     self.status.update(Lifecycle::on_accepted);
-                    let polled = connection.peer.as_ref().map(|it| (it.node_id, address.clone()));
-                    *self.directory.polled.lock() = polled;
+                    if let Some(peer) = &connection.peer {
+                        self.directory.on_response(peer.node_id, peer.incarnation_id, address);
+                        debug_assert!(
+                            self.directory.routes_to(peer.node_id).contains(address)
+                                || consensus.leader() != Some(peer.node_id),
+                            "commands can go where polls go: {address}"
+                        );
+                    }
                 }
                 Some(RESTORE_MISMATCH) => return Ended::Rejected(OTHER_RESTORE),
                 Some(DUPLICATE) => return Ended::Duplicate,

@@ -12,7 +12,7 @@ use bytes::Bytes;
 use kafka_protocol::error::ResponseError;
 use ottla_client::{ClientError, Transport};
 use ottla_runtime::{ExitNotice, monotonic_ms};
-use ottla_wire::base::{BrokerId, Bug};
+use ottla_wire::base::BrokerId;
 use tokio::sync::oneshot;
 use uuid::Uuid;
 
@@ -52,16 +52,6 @@ pub(super) struct PeerHandles {
     pub(super) directory: Arc<Directory>,
     pub(super) contacts: Arc<Contacts>,
     pub(super) sessions: Arc<ObserverSessions>,
-}
-
-impl PeerHandles {
-    /// Whether a refusal at the controller address of `node` shows that its process has died. The
-    /// address may be outdated: the process has registered without such a listener, or it still has
-    /// the connection open on which it polls this node.
-    fn trusts_refusal(&self, node: BrokerId) -> bool {
-        !self.directory.lacks_listener(node) && !self.sessions.connected().contains(&node)
-            || Bug::OldAddressFencesBroker.is_planted()
-    }
 }
 
 /// Why there is no connection.
@@ -142,7 +132,14 @@ impl PeerActor {
         }
         let mut routes = self.handles.directory.routes_to(self.node).into_iter();
         let Some(first) = routes.next() else { return };
-        let opening = open_any(self.handles.clone(), self.node, first, routes);
+        let (handles, node, lane) = (self.handles.clone(), self.node, self.lane);
+        let opening = async move {
+            let (address, opened) = open_any(&handles, node, first, routes).await;
+            if let (Err(error), None) = (&opened, lane) {
+                report_refusal(&handles, node, &address, error).await;
+            }
+            (address, opened)
+        };
         #[expect(clippy::disallowed_methods, reason = "this actor never migrates")]
         ctx.wait(opening.into_actor(self).map(move |(address, opened), actor, ctx| match opened {
             Ok(peer) => {
@@ -202,6 +199,7 @@ impl PeerActor {
         }
         let (node, incarnation) = (self.node, peer.incarnation);
         self.handles.contacts.update(|it, now_ms| it.on_handshake(now_ms, node, incarnation));
+        self.handles.directory.on_response(node, incarnation, &address);
         let peer = Rc::new(peer);
         let watched = Rc::clone(&peer);
         let closed = async move { watched.connection.closed().await }.into_actor(self);
@@ -220,15 +218,7 @@ impl PeerActor {
 
     fn on_failed(&mut self, address: &Address, error: ConnectError) {
         let (trouble, is_mistake) = match error {
-            ConnectError::Unreachable(error) => {
-                if let ClientError::Connect { kind, .. } = error
-                    && self.lane.is_none()
-                    && self.handles.trusts_refusal(self.node)
-                {
-                    self.handles.contacts.connect_failed(self.node, kind);
-                }
-                (error.to_string(), false)
-            }
+            ConnectError::Unreachable(error) => (error.to_string(), false),
             ConnectError::NotReady => ("it is starting, or has fenced itself".to_owned(), false),
             ConnectError::WrongNode(trouble) => (trouble, true),
         };
@@ -276,13 +266,13 @@ impl PeerActor {
 
 /// Connects to `node` at `first`, or else at one of `others`. A failure is that of `first`.
 async fn open_any(
-    handles: PeerHandles,
+    handles: &PeerHandles,
     node: BrokerId,
     first: Address,
     others: impl Iterator<Item = Address>,
 ) -> (Address, Result<Verified, ConnectError>) {
     let opened = open(handles.clone(), node, first.clone()).await;
-    if matches!(opened, Ok(_) | Err(ConnectError::NotReady)) {
+    if opened.is_ok() {
         return (first, opened);
     }
     for address in others {
@@ -298,6 +288,22 @@ async fn open_any(
         }
     }
     (first, opened)
+}
+
+/// Tells the liveness machine of `error`, if it shows that `node` has died.
+async fn report_refusal(
+    handles: &PeerHandles,
+    node: BrokerId,
+    address: &Address,
+    error: &ConnectError,
+) {
+    let PeerHandles { identity, transport, directory, sessions, .. } = handles;
+    if let ConnectError::Unreachable(ClientError::Connect { kind, .. }) = error
+        && *kind == io::ErrorKind::ConnectionRefused
+        && directory.trusts_refusal(&**transport, &identity.cluster_id, node, address).await
+    {
+        sessions.connect_failed(node, *kind);
+    }
 }
 
 /// Connects to `address` and verifies that `node` responds there.

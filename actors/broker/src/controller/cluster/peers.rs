@@ -17,10 +17,9 @@ use parking_lot::Mutex;
 use tokio::sync::{Semaphore, mpsc, oneshot};
 
 use super::connection::probe;
-use super::directory::parse_address;
+use super::directory::identify;
 use super::peer::{MAX_IN_FLIGHT, PeerActor, PeerHandles, PeerRequest};
 use super::status::NodeStatus;
-use super::wire::Address;
 use crate::controller::CONTROL_CORE;
 use crate::controller::forwarding::Lane;
 
@@ -61,16 +60,6 @@ impl PeerSet {
         Box::pin(ask_voter(actor, request))
     }
 
-    fn accepts_connections(&self, address: Option<Address>) -> BoxFuture<bool> {
-        let transport = Arc::clone(&self.handles.transport);
-        // A connection cannot leave the core that opens it.
-        let probed = ottla_runtime::spawn(async move {
-            let Some(address) = address else { return false };
-            probe(&*transport, &address).await.is_ok()
-        });
-        Box::pin(async { probed.await.unwrap_or(false) })
-    }
-
     /// The actor for `node`, which starts at first use; `None` if its address is unknown.
     fn actor(&self, node: BrokerId, lane: Option<Lane>) -> Option<Arc<PeerSlot>> {
         self.handles.directory.routes_to(node).first()?;
@@ -109,17 +98,27 @@ impl Peers for PeerSet {
         }
     }
 
-    fn is_reachable(&self, node: BrokerId) -> BoxFuture<bool> {
-        self.accepts_connections(self.handles.directory.address_of(node))
+    fn is_reachable(&self, node: BrokerId, advertises: Option<&str>) -> BoxFuture<bool> {
+        let PeerHandles { identity, transport, directory, .. } = self.handles.clone();
+        let address = directory.future_address(node, advertises);
+        // A connection cannot leave the core that opens it.
+        let tested = ottla_runtime::spawn(async move {
+            let address = address?;
+            // An address such as `localhost` may lead to another node. But asking who listens takes
+            // more round trips than a distant candidate waits for, so it is done only once.
+            if directory.found_at(node, &address).is_some() {
+                return probe(&*transport, &address).await.ok();
+            }
+            let incarnation = identify(&*transport, &address, &identity.cluster_id, node).await?;
+            directory.on_response(node, incarnation, &address);
+            Some(())
+        });
+        Box::pin(async { matches!(tested.await, Ok(Some(()))) })
     }
 
     fn advertised_address(&self) -> Option<String> {
         let listener = self.handles.directory.listener.as_ref()?;
         Some(host_and_port(&listener.advertised_host, listener.advertised_port))
-    }
-
-    fn is_reachable_at(&self, address: &str) -> BoxFuture<bool> {
-        self.accepts_connections(parse_address(address))
     }
 
     fn may_campaign(&self, voters: &[BrokerId]) -> bool {

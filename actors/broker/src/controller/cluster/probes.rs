@@ -16,7 +16,7 @@ use parking_lot::Mutex;
 use uuid::Uuid;
 
 use super::connection::probe;
-use super::contacts::Contacts;
+use super::sessions::ObserverSessions;
 use super::wire::Address;
 
 /// The pause before the addresses of a broker are tried again, if none has worked.
@@ -25,7 +25,7 @@ const SEARCH_INTERVAL_MS: u64 = 30_000;
 /// The addresses at which the observers have accepted a connection from this node.
 pub(super) struct Probes {
     transport: Arc<dyn Transport>,
-    contacts: Arc<Contacts>,
+    sessions: Arc<ObserverSessions>,
     searches: Mutex<BTreeMap<BrokerId, Search>>,
     started_ms: u64,
 }
@@ -37,8 +37,8 @@ struct Search {
 }
 
 impl Probes {
-    pub(super) fn new(transport: Arc<dyn Transport>, contacts: Arc<Contacts>) -> Self {
-        Self { transport, contacts, searches: Mutex::default(), started_ms: monotonic_ms() }
+    pub(super) fn new(transport: Arc<dyn Transport>, sessions: Arc<ObserverSessions>) -> Self {
+        Self { transport, sessions, searches: Mutex::default(), started_ms: monotonic_ms() }
     }
 
     /// Forgets the brokers that are no longer registered.
@@ -82,13 +82,13 @@ impl Probes {
     ) -> Option<LocalBoxFuture<'static, ()>> {
         let (probes, first, broker) = (Arc::clone(self), broker.endpoints.first()?, broker.id);
         let address = self.searches.lock().get(&broker)?.found.clone().or_else(|| {
-            let was_heard = self.contacts.update(|liveness, _| liveness.was_heard(broker));
+            let was_heard = self.sessions.contacts.update(|liveness, _| liveness.was_heard(broker));
             let is_new = monotonic_ms() < self.started_ms + SEARCH_INTERVAL_MS;
             (is_new && !was_heard).then(|| Address { host: first.host.clone(), port: first.port })
         })?;
         Some(Box::pin(async move {
             if let Err(error) = probe(&*probes.transport, &address).await {
-                probes.contacts.connect_failed(broker, error.kind());
+                probes.sessions.connect_failed(broker, error.kind());
             }
         }))
     }

@@ -16,7 +16,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use ottla_cluster::timing::MIN_SESSION_MS;
 use ottla_runtime::{monotonic_ms, timeout};
-use ottla_wire::base::BrokerId;
+use ottla_wire::base::{BrokerId, Bug};
 use parking_lot::Mutex;
 use tokio::sync::{mpsc, oneshot};
 use uuid::Uuid;
@@ -145,6 +145,22 @@ impl ObserverSessions {
     /// The observers that have a connection.
     pub(super) fn connected(&self) -> Vec<BrokerId> {
         self.sessions.lock().iter().filter(|(_, it)| it.is_connected()).map(|(id, _)| *id).collect()
+    }
+
+    /// The process that has a connection under the id `node`.
+    pub(super) fn connected_process(&self, node: BrokerId) -> Option<Uuid> {
+        self.sessions.lock().get(&node).filter(|it| it.is_connected()).map(|it| it.incarnation_id)
+    }
+
+    /// Records a failed connect to `node`, unless its own connection shows that it is running.
+    pub(super) fn connect_failed(&self, node: BrokerId, kind: io::ErrorKind) {
+        // The lock keeps a poll from arriving between the check and the record.
+        let sessions = self.sessions.lock();
+        if !sessions.get(&node).is_some_and(Session::is_connected)
+            || Bug::OldAddressFencesBroker.is_planted()
+        {
+            self.contacts.connect_failed(node, kind);
+        }
     }
 
     /// Ends the session of a node that has become a voter.

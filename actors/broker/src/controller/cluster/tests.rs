@@ -209,7 +209,7 @@ fn misdirected_peers(broker: &Broker, port: u16) -> (PeerSet, PeerHandles) {
         consensus: Arc::clone(&cluster.voter),
         published: Default::default(),
         discovered: Default::default(),
-        polled: Default::default(),
+        proven: Default::default(),
     });
     let identity = cluster.identity.clone();
     let contacts = Arc::new(Contacts::new(identity.node_id, identity.incarnation_id, 9_000));
@@ -237,10 +237,8 @@ async fn the_active_controller_is_reached_although_the_file_has_an_outdated_addr
     assert!(peers.send(BrokerId(1), Bytes::new()).await.is_ok());
 
     // If it has registered an address that does not work here, the polls show one that does.
-    let directory = &broker.node().controller.cluster().unwrap().directory;
-    assert_eq!(directory.polled.lock().as_ref().map(|(node, _)| *node), Some(BrokerId(1)));
     let (_, handles) = misdirected_peers(&broker, port);
-    *handles.directory.polled.lock() = Some((BrokerId(1), address("polled", 1)));
+    handles.directory.on_response(BrokerId(1), Uuid::nil(), &address("polled", 1));
     assert_eq!(handles.directory.routes_to(BrokerId(1))[1], address("polled", 1));
     broker.stop().await;
     controller.stop().await;
@@ -257,6 +255,17 @@ async fn a_refusal_does_not_count_against_a_node_that_is_known_to_listen_elsewhe
         handles.contacts.update(|liveness, _| liveness.is_majority_down(&[BrokerId(id)]))
     };
     assert!(!counts_as_down(2).await, "it has registered without a controller listener");
+    let (directory, voter) = (&handles.directory, BrokerId(1));
+    let cluster_id = &*handles.identity.cluster_id;
+    let counts = async |at| directory.trusts_refusal(&Tcp, cluster_id, voter, &at).await;
+    let (host, registered) = controller.controller_address().unwrap();
+    assert!(counts(address(&host, registered)).await);
+    assert!(!counts(address("alias", 1)).await, "it responds at its registered address");
+    for (process, is_registered) in [(Uuid::nil(), false), (handles.identity.incarnation_id, true)]
+    {
+        directory.on_response(voter, process, &address("alias", 1));
+        assert_eq!(counts(address("alias", 1)).await, is_registered);
+    }
 
     let listener = Arc::clone(&controller.listeners()[0]);
     let connection = Arc::new(ConnectionInfo::new(listener.bound, listener));
@@ -266,6 +275,22 @@ async fn a_refusal_does_not_count_against_a_node_that_is_known_to_listen_elsewhe
     assert!(!counts_as_down(3).await, "it has stalled, and its connection is open");
     drop(connection);
     assert!(counts_as_down(3).await);
+    broker.stop().await;
+    controller.stop().await;
+}
+
+#[actix::test]
+async fn a_controller_is_reachable_only_where_it_responds_itself() {
+    let dirs = [(); 2].map(|()| tempfile::tempdir().unwrap());
+    let [controller, broker] = start_pair(&dirs).await.unwrap();
+    let (_socket, refusing) = refusing_port().unwrap();
+    let peers = &broker.node().controller.cluster().unwrap().peers;
+    let taken = format!("127.0.0.1:{}", controller.controller_address().unwrap().1);
+    let refusing = format!("127.0.0.1:{refusing}");
+    assert!(peers.is_reachable(BrokerId(1), Some(&refusing)).await, "the file takes precedence");
+    assert!(!peers.is_reachable(BrokerId(4), Some(&refusing)).await);
+    assert!(!peers.is_reachable(BrokerId(4), Some(&taken)).await, "node 1 responds there");
+    assert!(!peers.is_reachable(BrokerId(4), None).await);
     broker.stop().await;
     controller.stop().await;
 }

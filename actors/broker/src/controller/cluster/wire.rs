@@ -6,7 +6,7 @@
 //!   no principal   asks for an introduction
 //!   no data        handshake; tag 0, empty: the sender only asks whether its node id is taken
 //!   data 0x40 …    an observer's poll: intent i8 · has response bool · response bytes
-//!                  · tag 0: the incarnation id of its predecessor
+//!                  · tag 0: the incarnation id of its predecessor, if it has one
 //!   data 0x41 …    forwarded commands (`forwarding/wire.rs`)
 //!   other data     a quorum request
 //! sender           node id i32 · incarnation id · restore id, if it has metadata
