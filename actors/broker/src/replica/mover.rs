@@ -251,7 +251,8 @@ impl Mover {
         let partition = self.partition();
         let to = target.log_dir().path().display();
         tracing::info!(%partition, %to, from = copy.end().0, "log dir reassignment started");
-        self.copy = Some(Copying { copy, to: Arc::clone(target), progress: MoveProgress::new() });
+        let progress = MoveProgress::new(&*target.log_dir().env().disk);
+        self.copy = Some(Copying { copy, to: Arc::clone(target), progress });
         Ok(())
     }
 

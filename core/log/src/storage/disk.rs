@@ -155,6 +155,12 @@ pub trait Disk: Send + Sync + fmt::Debug + 'static {
         u64::MAX
     }
 
+    /// The value of a byte threshold on this disk. A simulated disk lowers it, so that logs of a
+    /// few kilobytes cross it.
+    fn scaled(&self, threshold: u64) -> u64 {
+        threshold
+    }
+
     /// The number of voluntary context switches of the calling thread, if known. Waiting for a disk
     /// counts, waiting for a CPU does not.
     fn thread_sleeps(&self) -> Option<u64> {

@@ -119,6 +119,11 @@ pub trait DiskLayer: Clone + fmt::Debug + Send + Sync + 'static {
     fn dirty_allowance(&self) -> u64 {
         u64::MAX
     }
+
+    /// [`Disk::scaled`].
+    fn scaled(&self, threshold: u64) -> u64 {
+        self.inner().scaled(threshold)
+    }
 }
 
 /// Runs `call`, a disk operation that writes `bytes` bytes, and repeats it after each error for
@@ -225,6 +230,10 @@ impl<T: DiskLayer> Disk for T {
 
     fn dirty_allowance(&self) -> u64 {
         DiskLayer::dirty_allowance(self)
+    }
+
+    fn scaled(&self, threshold: u64) -> u64 {
+        DiskLayer::scaled(self, threshold)
     }
 
     fn thread_sleeps(&self) -> Option<u64> {

@@ -100,7 +100,7 @@ fn begin(dir: &Arc<LogDir>, found: Option<PathBuf>) -> FutureLog {
 
 /// Copies as the broker does, until the future replica is ready for promotion.
 fn catch_up(copy: &mut FutureLog, log: &mut PartitionLog) {
-    let mut progress = MoveProgress::new();
+    let mut progress = MoveProgress::new(&*copy.dir.env().disk);
     for _ in 0..1_000 {
         match progress.next() {
             Next::Swap => return,

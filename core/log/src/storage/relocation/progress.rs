@@ -1,7 +1,9 @@
 //! The state machine of a future replica that catches up with the current log while that log keeps
 //! taking appends.
 
-use ottla_wire::base::{LeaderEpoch, Offset};
+use ottla_wire::base::{Bug, LeaderEpoch, Offset};
+
+use crate::storage::Disk;
 
 /// With no more unsynced bytes than this, a future replica that has caught up replaces the current
 /// log at once. Appends are paused while those bytes are synced.
@@ -58,8 +60,12 @@ pub enum Next {
 /// Appends are paused while the future replica replaces the current log. To keep that pause short,
 /// the future replica is flushed beforehand, but only a few times: the move must not need an idle
 /// moment.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct MoveProgress {
+    /// [`SHORT_PAUSE_BYTES`] on the target's disk.
+    short_pause_bytes: u64,
+    /// [`SYNC_THRESHOLD`] on the target's disk.
+    sync_threshold: u64,
     unsynced: u64,
     caught_up: bool,
     /// The offsets that the future replica lacked after the last append.
@@ -73,19 +79,30 @@ pub struct MoveProgress {
 }
 
 impl MoveProgress {
-    /// Creates the state for a new or resumed future replica, none of which is known to be durable.
+    /// Creates the state for a new or resumed future replica on `disk`, none of which is known to
+    /// be durable.
     #[must_use]
-    pub fn new() -> Self {
-        Self { unsynced: SYNC_THRESHOLD, ..Self::default() }
+    pub fn new(disk: &dyn Disk) -> Self {
+        let sync_threshold = disk.scaled(SYNC_THRESHOLD);
+        Self {
+            short_pause_bytes: disk.scaled(SHORT_PAUSE_BYTES),
+            sync_threshold,
+            unsynced: sync_threshold,
+            caught_up: false,
+            lag: 0,
+            synced_lag: None,
+            doublings: 0,
+            final_syncs: 0,
+        }
     }
 
     /// Returns the next step.
     #[must_use]
     pub fn next(&self) -> Next {
-        let may_swap = self.unsynced <= SHORT_PAUSE_BYTES || self.final_syncs >= MAX_FINAL_SYNCS;
-        if self.caught_up && may_swap {
+        let is_due = self.final_syncs >= MAX_FINAL_SYNCS && !Bug::MoveWaitsForIdleLog.is_planted();
+        if self.caught_up && (is_due || self.unsynced <= self.short_pause_bytes) {
             Next::Swap
-        } else if self.caught_up || self.unsynced > SYNC_THRESHOLD << self.doublings {
+        } else if self.caught_up || self.unsynced > self.sync_threshold << self.doublings {
             Next::Sync
         } else {
             Next::Read
@@ -114,6 +131,7 @@ impl MoveProgress {
     pub fn on_synced(&mut self) {
         if self.caught_up {
             self.final_syncs += 1;
+            debug_assert!(self.final_syncs <= MAX_FINAL_SYNCS, "a move waits for an idle log");
         } else if self.synced_lag.is_some_and(|before| self.lag >= before) {
             self.doublings = MAX_DOUBLINGS.min(self.doublings + 1);
         }
@@ -124,10 +142,15 @@ impl MoveProgress {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::storage::RealDisk;
+
+    fn all_synced() -> MoveProgress {
+        MoveProgress { unsynced: 0, ..MoveProgress::new(&RealDisk) }
+    }
 
     #[test]
     fn the_swap_happens_when_little_is_left_to_sync() {
-        let mut progress = MoveProgress::default();
+        let mut progress = all_synced();
         for _ in 0..17 {
             assert_eq!(progress.next(), Next::Read);
             assert_eq!(progress.on_found(Found::Records), Change::Append);
@@ -146,7 +169,7 @@ mod tests {
     /// Moves a log of 500 MiB that grows by `growth` MiB during each flush. Returns the MiB that
     /// are unsynced at the swap; `None` if there is none.
     fn unsynced_at_swap(growth: u64) -> Option<u64> {
-        let (mut progress, mut lag) = (MoveProgress::new(), 500);
+        let (mut progress, mut lag) = (MoveProgress::new(&RealDisk), 500);
         for _ in 0..10_000 {
             match progress.next() {
                 Next::Swap => return Some(progress.unsynced >> 20),
@@ -173,7 +196,7 @@ mod tests {
 
     #[test]
     fn a_future_log_follows_a_truncation() {
-        let mut progress = MoveProgress::default();
+        let mut progress = all_synced();
         progress.on_appended(10, 0);
         let parted = Found::Diverging(LeaderEpoch(3), Offset(7));
         assert_eq!(progress.on_found(parted), Change::Truncate(LeaderEpoch(3), Offset(7)));
