@@ -164,16 +164,7 @@ impl Handler<FollowerRead> for PartitionActor {
             if is_prefix {
                 tell(&me, fetched);
             }
-            reply.send(response.map_err(|error| match error {
-                // The log checks the follower's start only after it has compared the leader epochs.
-                // Any other error of this kind names the fetch offset.
-                PartitionError::OffsetOutOfRange { requested, log_start: own }
-                    if checks_start && requested == log_start && requested != end =>
-                {
-                    PartitionError::FollowerStartsLate { log_start: own }
-                }
-                other => other,
-            }));
+            reply.send(response);
         });
         match self.machine.plan_read(&request) {
             Ok(plan) if plan.lookup || checks_start => {

@@ -106,10 +106,10 @@ fn a_follower_that_lacks_the_first_records_is_told_to_start_again_and_does_not_j
     run(async |rig| {
         let mut proposals = rig.partitions.proposals().open();
         rig.append(&name(), 1, batch(5)).await.expect("appended");
-        let refusal = fetch(rig, OUTSIDE, 3..3).await.err();
-        assert!(matches!(refusal, Some(PartitionError::OffsetOutOfRange { .. })));
-        let refusal = fetch(rig, OUTSIDE, 3..5).await.err();
-        assert_eq!(refusal, Some(PartitionError::FollowerStartsLate { log_start: Offset::ZERO }));
+        let late = Some(PartitionError::FollowerStartsLate { log_start: Offset::ZERO });
+        for offsets in [3..3, 3..5] {
+            until(async || fetch(rig, OUTSIDE, offsets.clone()).await.err() == late).await;
+        }
         assert!(fetch(rig, IN_SYNC, 3..5).await.is_ok(), "an ISR member must keep its records");
         assert!(proposals.try_recv().is_err());
         fetch(rig, OUTSIDE, 0..5).await.expect("a complete follower is served");

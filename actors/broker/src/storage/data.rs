@@ -2,9 +2,9 @@
 
 use actix::{Context, Handler};
 use ottla_log::partition::PartitionError;
-use ottla_log::storage::{ColdRange, LogRead, PartitionLog, StorageError};
+use ottla_log::storage::{ColdRange, ColdVerification, LogRead, PartitionLog, StorageError};
 use ottla_runtime::now;
-use ottla_wire::base::Offset;
+use ottla_wire::base::{Bug, Offset};
 
 use super::events::LogStartMoved;
 use super::messages::{FindEpochEnd, Job, ListLogs, ListProducers, LogSize, MoveLogStart, ReadLog};
@@ -31,7 +31,7 @@ impl StorageActor {
         if msg.plan.checks_only {
             return self.read(msg, None);
         }
-        let Some((msg, loaded)) = self.read_ahead.claim(msg) else { return };
+        let Some((mut msg, loaded)) = self.read_ahead.claim(msg) else { return };
         let Some(slot) = self.slots.get_mut(msg.log) else { return self.read_unopened(msg) };
         if let Some(range) = loaded
             && slot.log.accept_read_ahead(now(), msg.start, &range)
@@ -42,6 +42,10 @@ impl StorageActor {
         // handles it.
         let cold = slot.log.cold_read(now(), msg.start, msg.max_bytes, self.appending);
         let Ok(Some(range)) = cold else { return self.read(msg, None) };
+        if Bug::ColdReadCutShort.is_planted() && range.is_beside_appends() {
+            let step = self.dir.log_dir().env().disk.scaled(256 << 10);
+            msg.max_bytes = msg.max_bytes.min(u32::try_from(step).unwrap_or(u32::MAX));
+        }
         self.handles.used(msg.log, &mut self.slots);
         self.push_job(Job::Prefetch(range, Box::new(msg)));
     }
@@ -60,6 +64,10 @@ impl StorageActor {
 
     /// Performs a read whose pages appear to be cached, or that a worker has prefetched.
     fn read(&mut self, msg: ReadLog, range: Option<&ColdRange>) {
+        debug_assert!(
+            msg.max_bytes == msg.requested_bytes || msg.is_sequential,
+            "a read was shortened, which limits its reader to that much per round trip"
+        );
         let Some(slot) = self.slots.get_mut(msg.log) else { return self.read_unopened(msg) };
         // The damage may have hidden a marker, so that aborted records would pass as committed.
         if slot.awaits_repair && msg.plan.lists_aborted && slot.log.may_hide_abort(msg.start) {
@@ -70,13 +78,20 @@ impl StorageActor {
             is_damaged: slot.awaits_repair,
             is_consumer: msg.plan.is_consumer,
         };
+        let (mut starts_late, mut unverified) = (false, None);
         let mut find = |log: &mut PartitionLog| {
             let mut read =
                 log.read_after(msg.start, msg.last_fetched_epoch, msg.max_bytes, msg.plan.limit)?;
             if let LogRead::Records(slice) = &mut read {
-                log.check_follower_start(now(), msg.plan.follower_start)?;
-                if !msg.plan.checks_only {
-                    self.verifier.check(now(), log, msg.start, slice, risk)?;
+                let checked = log.check_follower_start(now(), msg.plan.follower_start);
+                starts_late = matches!(checked, Err(StorageError::OffsetOutOfRange { .. }));
+                checked?;
+                let cold = range.filter(|_| !risk.is_damaged);
+                match cold.map(|range| log.plan_verification(range, slice)) {
+                    Some(ColdVerification::OnWorker(range)) => unverified = Some(range),
+                    Some(ColdVerification::Done) => {}
+                    _ if msg.plan.checks_only => {}
+                    _ => self.verifier.check(now(), log, msg.start, slice, risk)?,
                 }
             }
             Ok(read)
@@ -85,12 +100,7 @@ impl StorageActor {
             Some(range) => slot.log.read_buffered(range, find),
             None => find(&mut slot.log),
         };
-        let limit = msg.plan.limit;
-        let expired = slot.log.expired().missed_from(msg.start);
-        let dropped_end = slot.log.log().dropped_end();
-        let late_writes_start = Some(slot.log.late_writes_start())
-            .filter(|it| !msg.plan.is_consumer && *it > msg.start);
-        let older = matches!(&read, Ok(LogRead::Records(found)) if slot.log.is_older(found, limit));
+        let late_refusal = starts_late.then(|| slot.refuse_late_follower(msg.start)).flatten();
         let next = match (range, &read) {
             (Some(_), Ok(LogRead::Records(slice))) => {
                 slot.log.next_read(now(), slice, msg.requested_bytes, self.appending)
@@ -101,18 +111,33 @@ impl StorageActor {
         if let Some(next) = next {
             self.expect_read(msg.log, next, msg.is_sequential);
         }
-        if let (Some(range), Ok(LogRead::Records(slice))) = (range, &read)
-            && let Some(missed) = range.missed(slice)
-        {
-            return self.push_job(Job::Prefetch(missed, Box::new(msg)));
+        if let Some(refusal) = late_refusal {
+            return msg.reply.send(Err(refusal));
         }
-        let (msg, read) = match read {
-            Err(error) => match self.defer_for_scan(msg.log, &error, msg) {
-                Some(msg) => (msg, Err(error)),
-                None => return,
-            },
-            read => (msg, read),
-        };
+        if let (Some(range), Ok(LogRead::Records(slice))) = (range, &read)
+            && let Some(unfinished) = range.missed(slice).or(unverified)
+        {
+            return self.push_job(Job::Prefetch(unfinished, Box::new(msg)));
+        }
+        match read {
+            Err(error) => {
+                if let Some(msg) = self.defer_for_scan(msg.log, &error, msg) {
+                    self.respond(msg, Err(error));
+                }
+            }
+            read => self.respond(msg, read),
+        }
+    }
+
+    /// Sends the reader what its read has found.
+    fn respond(&mut self, msg: ReadLog, read: Result<LogRead, StorageError>) {
+        let Some(slot) = self.slots.get_mut(msg.log) else { return self.read_unopened(msg) };
+        let limit = msg.plan.limit;
+        let expired = slot.log.expired().missed_from(msg.start);
+        let dropped_end = slot.log.log().dropped_end();
+        let late_writes_start = Some(slot.log.late_writes_start())
+            .filter(|it| !msg.plan.is_consumer && *it > msg.start);
+        let older = matches!(&read, Ok(LogRead::Records(found)) if slot.log.is_older(found, limit));
         let short = msg.max_bytes < msg.requested_bytes;
         let ReadLog { log, start, plan, reply, .. } = msg;
         match read {
@@ -127,9 +152,11 @@ impl StorageActor {
                 };
                 // A read skips missing records, and finds nothing if they end the log.
                 let records = (!slice.is_empty()).then_some(slice).or_else(|| {
-                    let slot =
-                        self.slots.get_mut(log).filter(|_| plan.is_follower && start < limit)?;
-                    slot.log.filler_for_lost(start, true)
+                    let slot = self.slots.get_mut(log).filter(|_| start < limit)?;
+                    if plan.is_follower {
+                        return slot.log.filler_for_lost(start, true);
+                    }
+                    slot.log.filler_for_lost_tail(start..limit).filter(|_| plan.is_consumer)
                 });
                 let more = records.is_some() && (short || older);
                 reply.send(Ok(ReadOutcome {
@@ -206,6 +233,20 @@ impl StorageActor {
         self.queue_scan(log, error);
         self.check_health();
         PartitionError::StorageError
+    }
+}
+
+impl Slot {
+    /// The response to a follower whose log matches this one up to `end`, but lacks its first
+    /// records. `None` if this log is damaged, so that the follower has to keep what it removes.
+    fn refuse_late_follower(&self, end: Offset) -> Option<PartitionError> {
+        let log = self.log.log();
+        if self.committing_epoch().is_some() && !self.is_synced(end) {
+            // Until this log's flush ends, the follower may have the only durable copy.
+            return Some(PartitionError::LEADER_UNKNOWN);
+        }
+        let log_start = log.log_start_offset();
+        log.damage().is_empty().then_some(PartitionError::FollowerStartsLate { log_start })
     }
 }
 

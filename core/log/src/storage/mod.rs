@@ -37,7 +37,7 @@
 //!     ottla.topic-id.<id>                     empty; keeps that id through a power loss
 //!     ottla.segments                        the segments, to recognise a lost one
 //!     ottla.txn-checksums                   the checksums of the transaction indexes
-//!     ottla.expired                         the tombstones and markers that compaction removed
+//!     ottla.expired                         what compaction has removed, and how far it has read
 //!     ottla.compacted                       how far a former cleanup policy compacted the log
 //!     ottla.dropped                         how far the cleaner has dropped finished jobs
 //!     ottla.moved                           the log directory that this log was moved to
@@ -108,10 +108,11 @@ pub use log::repair::{
     ScrubStep, Supply, Wanted,
 };
 pub use log::{
-    AppendActivity, Appended, CleanedSegment, ColdRange, DeleteJob, FlushJob, Flushed, JournalJob,
-    Log, LogEnv, LogState, NextRead, OpenLog, Recovery, RecoveryProgress, ReplaceError, ReplaceJob,
-    Replaced, Replacement, Retired, ScanDecision, ScanJob, ScanResult, SegmentInfo,
-    SegmentSnapshot, SegmentTimestamps, SegmentWriter, Truncation, TruncationReason, WriteBackJob,
+    AppendActivity, Appended, CleanedSegment, ColdRange, ColdVerification, DeleteJob, FlushJob,
+    Flushed, JournalJob, Log, LogEnv, LogState, NextRead, OpenLog, Recovery, RecoveryProgress,
+    ReplaceError, ReplaceJob, Replaced, Replacement, Retired, ScanDecision, ScanJob, ScanResult,
+    SegmentInfo, SegmentSnapshot, SegmentTimestamps, SegmentWriter, Truncation, TruncationReason,
+    WriteBackJob,
 };
 pub use metadata::{
     JoiningMark, MetadataFault, MetadataScan, PendingImport, drop_corrupt_prefix,

@@ -534,23 +534,3 @@ fn a_topic_id_counts_only_with_the_recovery_point_that_it_was_written_for() {
     std::fs::write(&file, std::fs::read_to_string(&file).unwrap().replacen('A', "C", 1)).unwrap();
     assert!(!has_id(10), "the id is damaged");
 }
-
-#[test]
-fn a_recovery_point_that_fails_its_checksum_does_not_move_the_log_end() {
-    let (disk, path, partition) =
-        (CrashDisk::new(), Path::new("/logs"), TopicPartition::new("t", 0));
-    let open = |disk: CrashDisk| {
-        LogDir::open(Arc::new(disk), path, &owner(), Uuid::from_u128(7), Tick::at(1)).unwrap()
-    };
-    let dir = open(disk.clone());
-    dir.record_topic_id(&partition, Uuid::from_u128(9));
-    dir.update_checkpoint(Checkpoint::RecoveryPoint, &partition, Some(Offset(15)));
-    dir.update_checkpoint(Checkpoint::HighWatermark, &partition, Some(Offset(12)));
-    dir.write_checkpoints().unwrap();
-    assert_eq!(open(disk.restart(Survival::Written)).state_of(&partition).end, Offset(15));
-
-    let disk = disk.restart(Survival::Written);
-    let raised = BTreeMap::from([(partition.clone(), Offset(95))]);
-    checkpoint::write(&disk, path, Checkpoint::RecoveryPoint, &raised).unwrap();
-    assert_eq!(open(disk).state_of(&partition).end, Offset(12));
-}

@@ -153,28 +153,10 @@ impl Checkpoints {
                 *changed = checkpoint::reconcile_log_starts(disk, dir, entries, is_copy_current);
             }
         }
-        let checked = topic_ids::check(disk, dir, &this.stored_recovery_points);
-        this.topic_ids = checked.ids;
-        for partition in &checked.doubted {
-            this.limit_recovery_point(partition);
-        }
+        this.topic_ids = read_topic_ids(disk, dir, &this.stored_recovery_points);
         let named = this.entries.iter().flat_map(BTreeMap::keys);
         this.deleted = named.filter(|it| partitions.binary_search(it).is_err()).cloned().collect();
         Ok(this)
-    }
-
-    /// Lowers a recovery point that fails its checksum to the high watermark. One that is too high
-    /// would pass for a lost tail, and move the log end offset to where no batch leads.
-    fn limit_recovery_point(&mut self, partition: &TopicPartition) {
-        let get = |which: Checkpoint| self.entries.get(which.index())?.get(partition).copied();
-        let offsets = get(Checkpoint::RecoveryPoint).zip(get(Checkpoint::HighWatermark));
-        if let Some((point, high_watermark)) = offsets.filter(|(point, high)| point > high) {
-            tracing::warn!(
-                %partition, recovery_point = %point, %high_watermark,
-                "the recovery point fails its checksum: using the high watermark"
-            );
-            self.set(Checkpoint::RecoveryPoint, partition, Some(high_watermark));
-        }
     }
 
     fn set(&mut self, which: Checkpoint, partition: &TopicPartition, offset: Option<Offset>) {

@@ -26,53 +26,28 @@ fn checksum(id: TopicId, recovery_point: Offset) -> u32 {
     crc32c(&[id.as_bytes().as_slice(), &recovery_point.0.to_be_bytes()].concat())
 }
 
-/// Whether the last write of the recovery points and their ids did not end.
-fn is_interrupted(disk: &dyn Disk, dir: &Path) -> bool {
-    disk.exists(&layout::temp_path(&dir.join(FILE))).unwrap_or(false)
-}
-
 /// Whether the recovery points were last written without the ids, as by an earlier release. This
 /// release writes them first, while the temporary file of the ids exists.
 fn is_outdated(disk: &dyn Disk, dir: &Path) -> bool {
     let modified_ms = |path: PathBuf| disk.stat(&path).ok().flatten().map(|it| it.modified_ms);
+    let is_interrupted = modified_ms(layout::temp_path(&dir.join(FILE))).is_some();
     let points = dir.join(Checkpoint::RecoveryPoint.file_name());
-    !is_interrupted(disk, dir) && modified_ms(points) > modified_ms(dir.join(FILE))
+    !is_interrupted && modified_ms(points) > modified_ms(dir.join(FILE))
 }
 
-/// The result of comparing the file with the recovery points.
-#[derive(Default)]
-pub(super) struct Checked {
-    /// The topic ids that were written for these points.
-    pub(super) ids: TopicIds,
-    /// The logs whose recovery point fails its checksum, because one of the two files is damaged.
-    pub(super) doubted: Vec<TopicPartition>,
-}
-
-/// Compares the file with `points`. A file that cannot be read has no entries.
-pub(super) fn check(disk: &dyn Disk, dir: &Path, points: &RecoveryPoints) -> Checked {
-    let mut checked = Checked::default();
+/// Reads the topic ids that were written for `points`. A file that cannot be read has none.
+pub(in crate::storage) fn read(disk: &dyn Disk, dir: &Path, points: &RecoveryPoints) -> TopicIds {
     if is_outdated(disk, dir) {
-        return checked;
+        return TopicIds::new();
     }
     let entries = checkpoint::read_entries(disk, &dir.join(FILE), |text| {
         let (id, sum) = text.split_once(':')?;
         Some((parse_base64_uuid(id)?, sum.parse::<u32>().ok()?))
     });
-    let must_match = !is_interrupted(disk, dir);
-    for (partition, (id, sum)) in entries.unwrap_or_default() {
-        let Some(point) = points.get(&partition) else { continue };
-        if checksum(id, *point) == sum {
-            checked.ids.insert(partition, id);
-        } else if must_match {
-            checked.doubted.push(partition);
-        }
-    }
-    checked
-}
-
-/// Reads the topic ids that were written for `points`.
-pub(in crate::storage) fn read(disk: &dyn Disk, dir: &Path, points: &RecoveryPoints) -> TopicIds {
-    check(disk, dir, points).ids
+    let current = entries.unwrap_or_default().into_iter().filter_map(|(partition, (id, sum))| {
+        (checksum(id, *points.get(&partition)?) == sum).then_some((partition, id))
+    });
+    current.collect()
 }
 
 /// Writes the recovery points, and then their topic ids.

@@ -1,6 +1,7 @@
 //! Cold reads: data that is not in the page cache is first loaded on a thread that may block.
 //!
-//! That thread loads the whole read, in steps that keep the device queue short. The read itself is
+//! That thread loads the whole read, in steps that keep the device queue short. While appends are
+//! going on, it also verifies a long read, so that they do not wait for its checksums. The read is
 //! never shortened: a limit on it would be a limit per round trip, and a distant reader would never
 //! catch up.
 
@@ -13,6 +14,8 @@ use ottla_wire::record::BatchIter;
 
 use super::Log;
 use super::generation::Stamp;
+use super::repair::VerifyJob;
+use crate::partition::LeaderEpochCache;
 use crate::storage::direct::{BufferedFile, POOL};
 use crate::storage::segment::{Segment, Walk};
 use crate::storage::{DiskFile, LogSlice, StorageError};
@@ -22,7 +25,7 @@ use crate::storage::{DiskFile, LogSlice, StorageError};
 const STRIDE: u64 = 256 * 1024;
 const SHORT_STRIDE: u64 = 64 * 1024;
 /// The size of one read. It bounds the device queue per reading thread, so that other I/O does not
-/// wait long.
+/// wait long, and the bytes of a cold read that are verified between two appends.
 const CHUNK: usize = 256 * 1024;
 /// Extra bytes loaded past the requested range, because the next batch's header is read too.
 const SLACK: u64 = 16 * 1024;
@@ -44,7 +47,7 @@ const PROBE_INTERVAL: u64 = 8 << 20;
 const MAX_EXCESS: u64 = 96 * 1024;
 
 /// A file range that a read is about to touch, to be loaded into memory on a thread that may block.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub struct ColdRange {
     file: Arc<dyn DiskFile>,
     position: u64,
@@ -55,12 +58,14 @@ pub struct ColdRange {
     is_index: bool,
     /// Whether the range may be read with direct I/O.
     direct: bool,
-    /// The most bytes after the range that the kernel is asked to prefetch, all at once.
-    read_ahead: u64,
+    /// Whether the log's thread is also serving appends.
+    is_beside_appends: bool,
     stamp: Stamp,
     buffer: Option<Arc<BufferedFile>>,
     /// The read, if the range is much longer.
     wanted: Option<Wanted>,
+    /// The check of the records that the read has found, once the range is loaded.
+    verification: Option<Box<VerifyJob>>,
 }
 
 /// A read of large batches. The index locates it only to within a batch at either end, and direct
@@ -90,6 +95,17 @@ impl AppendActivity {
     pub(crate) fn is_recent(&self, now: Tick) -> bool {
         self.at_ms.is_some_and(|then| now.monotonic_ms.saturating_sub(then) < IDLE_MS)
     }
+}
+
+/// Who verifies the records that a cold read has found.
+#[derive(Debug)]
+pub enum ColdVerification {
+    /// The log's thread.
+    Here,
+    /// A worker, in [`ColdRange::warm`]. The read is then repeated with this range.
+    OnWorker(ColdRange),
+    /// A worker has found them intact.
+    Done,
 }
 
 /// The read that would continue a direct read.
@@ -157,12 +173,16 @@ impl DirectReads {
 }
 
 impl ColdRange {
-    /// Loads the range into memory. The caller may ignore an error, because the read that follows
-    /// will hit it again.
+    /// Loads the range into memory, or verifies the records that were found in it. The caller may
+    /// ignore an error, because the read that follows will hit it again.
     ///
     /// # Errors
     /// Fails if the file cannot be read.
     pub fn warm(&mut self) -> io::Result<()> {
+        if let Some(job) = &mut self.verification {
+            job.run();
+            return Ok(());
+        }
         if self.direct
             && let Some(held) = self.read_direct()
         {
@@ -183,9 +203,17 @@ impl ColdRange {
             at += read as u64;
         }
         if !self.is_index {
-            self.file.will_need(self.end, self.read_ahead.min(self.end - self.position));
+            // The kernel requests all of these bytes at once.
+            let ahead = if self.is_beside_appends { CHUNK as u64 } else { READ_AHEAD };
+            self.file.will_need(self.end, ahead.min(self.end - self.position));
         }
         Ok(())
+    }
+
+    /// Whether the range has records, and the log's thread is also serving appends.
+    #[must_use]
+    pub fn is_beside_appends(&self) -> bool {
+        self.is_beside_appends
     }
 
     fn read_direct(&self) -> Option<BufferedFile> {
@@ -230,7 +258,8 @@ impl ColdRange {
             stamp: self.stamp.clone(),
             is_index: false,
             direct: false,
-            read_ahead: self.read_ahead,
+            is_beside_appends: self.is_beside_appends,
+            verification: None,
             buffer: None,
             wanted: None,
         })
@@ -256,7 +285,6 @@ impl Log {
     /// Returns what must be loaded from the disk before a read from `start` can be served without
     /// blocking: first the offset index and then, on the next call, the records. Reads of the
     /// newest batches need no loading and no system call, if the log was just written to.
-    /// While appends are going on (`appending`), only one step is prefetched beyond the read.
     ///
     /// # Errors
     /// Fails if a segment or index file cannot be read.
@@ -281,10 +309,31 @@ impl Log {
         if !is_sequential && !range.is_cold() {
             return Ok(None);
         }
-        if appending.is_recent(now) {
-            range.read_ahead = CHUNK as u64;
-        }
+        range.is_beside_appends = appending.is_recent(now);
         Ok(Some(self.choose_io_mode(now, start, range)))
+    }
+
+    /// Decides who verifies `found`, which a read has returned from the loaded `range`.
+    pub(crate) fn plan_verification(
+        &mut self,
+        range: &ColdRange,
+        found: &LogSlice,
+        epochs: &LeaderEpochCache,
+    ) -> ColdVerification {
+        if let Some(job) = &range.verification {
+            // Whatever the worker has objected to is found again, and handled, by the usual check.
+            let is_done = job.has_passed(found) && self.generation.accepts(&range.stamp);
+            return if is_done { ColdVerification::Done } else { ColdVerification::Here };
+        }
+        let is_long = u64::from(found.length) > self.env.disk.scaled(CHUNK as u64);
+        if range.is_beside_appends
+            && is_long
+            && let Ok(job) = self.verify_job(found, epochs)
+        {
+            let verification = Some(Box::new(job));
+            return ColdVerification::OnWorker(ColdRange { verification, ..range.clone() });
+        }
+        ColdVerification::Here
     }
 
     /// Plans the read of up to `max_bytes` after `served`, if both are direct reads of one segment.
@@ -340,7 +389,8 @@ impl Log {
                 base,
                 is_index: false,
                 direct: false,
-                read_ahead: READ_AHEAD,
+                is_beside_appends: false,
+                verification: None,
                 stamp: stamp.clone(),
                 buffer: None,
                 wanted: None,

@@ -80,7 +80,8 @@ fn range(file: Arc<dyn DiskFile>, position: u64, end: u64) -> ColdRange {
         base,
         is_index: false,
         direct: false,
-        read_ahead: READ_AHEAD,
+        is_beside_appends: false,
+        verification: None,
         stamp,
         buffer: None,
         wanted: None,
@@ -371,4 +372,25 @@ fn a_range_that_was_not_preloaded_is_retried() {
     let missed = range.missed(&other).unwrap();
     assert_eq!((missed.base, missed.position), (other.segment_base_offset, other.position));
     assert!(Arc::ptr_eq(&missed.file, &other.file));
+}
+
+#[test]
+fn during_appends_a_worker_verifies_a_long_read_and_vouches_only_for_intact_bytes() {
+    let dir = tempfile::tempdir().unwrap();
+    let (mut log, epochs) = (empty(dir.path(), 1_000_000), LeaderEpochCache::default());
+    append(&mut log, 60, &[7; 5_000]);
+    let mut read = |bytes| log.read(Offset(0), bytes, Offset(180), true).unwrap();
+    let (short, long) = (read(STEP), read(2 * STEP));
+    let idle = ColdRange { stamp: log.generation.stamp(), ..range(Arc::clone(&long.file), 0, 1) };
+    let busy = ColdRange { is_beside_appends: true, ..idle.clone() };
+    let mut plan = |range: &ColdRange, found| log.plan_verification(range, found, &epochs);
+    assert!(matches!(plan(&idle, &long), ColdVerification::Here));
+    assert!(matches!(plan(&busy, &short), ColdVerification::Here));
+    let ColdVerification::OnWorker(mut job) = plan(&busy, &long) else { panic!("not deferred") };
+    job.warm().unwrap();
+    assert!(matches!(plan(&job, &long), ColdVerification::Done));
+    assert!(matches!(plan(&job, &short), ColdVerification::Here), "other bytes were verified");
+    long.file.write_at(&[IoSlice::new(b"x")], 300_000).unwrap();
+    job.warm().unwrap();
+    assert!(matches!(plan(&job, &long), ColdVerification::Here));
 }

@@ -55,7 +55,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 pub use append::Appended;
-pub use cold::{AppendActivity, ColdRange, NextRead};
+pub use cold::{AppendActivity, ColdRange, ColdVerification, NextRead};
 pub use corruption_scan::{ScanDecision, ScanJob, ScanResult};
 pub use flush::{FlushJob, Flushed};
 pub(crate) use hold::RetentionHold;

@@ -301,8 +301,7 @@ impl PartitionLog {
     /// segments of replicas end at different offsets, so a former leader may have deleted more.
     ///
     /// # Errors
-    /// Fails with `OffsetOutOfRange` if it lacks others, or if a file cannot be read. The error
-    /// names `start` as requested only if this log has no damage, and can replace the follower's.
+    /// Fails with `OffsetOutOfRange` if it lacks others, or if a file cannot be read.
     pub fn check_follower_start(&mut self, now: Tick, start: Offset) -> Result<(), StorageError> {
         let own_start = self.log.log_start_offset();
         if start <= own_start {
@@ -318,8 +317,7 @@ impl PartitionLog {
                     "a follower lacks the first records of the log, so it has to copy the log again"
                 );
                 let end = self.log.log_end_offset();
-                let requested = if self.log.damage().is_empty() { start } else { Offset::NONE };
-                Err(StorageError::OffsetOutOfRange { requested, start: own_start, end })
+                Err(StorageError::OffsetOutOfRange { requested: start, start: own_start, end })
             }
             Err(error) => Err(error),
         }

@@ -6,7 +6,7 @@ use super::AppendInfo;
 use super::{PartitionLog, StorageError};
 use crate::partition::TransactionChange;
 use crate::storage::WrittenBatch;
-use crate::storage::{AppendActivity, ColdRange, LogSlice, NextRead};
+use crate::storage::{AppendActivity, ColdRange, ColdVerification, LogSlice, NextRead};
 
 /// The result of a read.
 #[derive(Debug)]
@@ -158,6 +158,11 @@ impl PartitionLog {
         let result = read(self);
         self.log.restore_file(range, own);
         result
+    }
+
+    /// See `Log::plan_verification`.
+    pub fn plan_verification(&mut self, range: &ColdRange, found: &LogSlice) -> ColdVerification {
+        self.log.plan_verification(range, found, &self.epochs)
     }
 
     /// See `Log::warmed`.

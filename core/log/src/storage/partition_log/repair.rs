@@ -5,6 +5,7 @@
 //! segment, until the result agrees with a stored snapshot. That is usually the first one.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 
 use ottla_wire::base::{LeaderEpoch, Offset, Tick};
 use ottla_wire::record::{BatchBuilder, Compression};
@@ -92,8 +93,22 @@ impl PartitionLog {
             |it: &Damage| if is_follower { !it.awaits_repair } else { it.is_uncommitted };
         let mut lost = self.log.damage().into_iter().filter(may_skip);
         let last = lost.find(|it| it.offsets.contains(&offset))?.offsets.end.plus(-1);
-        let epoch = self.epochs.epoch_for_offset(last).unwrap_or(LeaderEpoch::NONE);
-        Some(LogSlice::in_memory(BatchBuilder::new().build(last, epoch, Compression::None), last))
+        Some(self.filler_at(last))
+    }
+
+    /// What a consumer gets for `offsets` if they lie in a lost tail that nothing will fill: an
+    /// empty batch, without which it would not reach the log end offset before the next append. The
+    /// batch is not stored, because an operator may yet restore a missing file.
+    #[must_use]
+    pub fn filler_for_lost_tail(&self, offsets: Range<Offset>) -> Option<LogSlice> {
+        let may_return = self.log.config().replicated || self.is_mirrored || self.pending.is_some();
+        let is_lost = self.log.lost_tail_start().is_some_and(|start| start <= offsets.start);
+        (is_lost && !may_return).then(|| self.filler_at(offsets.end.plus(-1)))
+    }
+
+    fn filler_at(&self, offset: Offset) -> LogSlice {
+        let epoch = self.epochs.epoch_for_offset(offset).unwrap_or(LeaderEpoch::NONE);
+        LogSlice::in_memory(BatchBuilder::new().build(offset, epoch, Compression::None), offset)
     }
 
     /// Plans the repair of the known damage, and rolls a damaged active segment. Returns `None` if

@@ -29,6 +29,7 @@ use ottla_wire::base::Offset;
 use ottla_wire::record::BatchHeader;
 pub use rewrite::{RepairPlan, Rewrite, RewriteStep, Rewritten};
 pub use scrub::{ScrubFinding, ScrubJob, ScrubStep};
+pub(super) use verify::VerifyJob;
 pub use wanted::{Supply, Wanted};
 
 use super::aborted::add_missing;

@@ -22,7 +22,55 @@ pub(super) fn has_wrong_epoch(header: &BatchHeader, epochs: &LeaderEpochCache) -
         && epochs.epoch_for_offset(header.last_offset()).is_some_and(|epoch| epoch != found)
 }
 
+fn scanner_of(slice: &LogSlice) -> SegmentScanner {
+    let base = slice.segment_base_offset;
+    let position = u32::try_from(slice.position).unwrap_or(u32::MAX);
+    let (from, size) = (ScanStart { position, offset: base }, position + slice.length);
+    SegmentScanner::new(Arc::clone(&slice.file), base, from, size, None)
+}
+
+/// Tells on a worker thread that [`Log::verify`] would have no objection to a slice.
+#[derive(Clone, Debug)]
+pub(in crate::storage::log) struct VerifyJob {
+    slice: LogSlice,
+    epochs: LeaderEpochCache,
+    /// The offset at which the batch after the slice begins.
+    limit: Offset,
+    is_intact: bool,
+}
+
+impl VerifyJob {
+    pub(in crate::storage::log) fn run(&mut self) {
+        let (mut scanner, mut next) = (scanner_of(&self.slice), Offset::ZERO);
+        self.is_intact = loop {
+            match scanner.next() {
+                Ok(Some(Part::Batch(it))) if !has_wrong_epoch(&it.header, &self.epochs) => {
+                    next = it.header.next_offset();
+                }
+                Ok(None) => break next <= self.limit,
+                Ok(Some(_)) | Err(_) => break false,
+            }
+        };
+    }
+
+    /// Whether the job has run, and has found exactly the bytes of `slice` intact.
+    pub(in crate::storage::log) fn has_passed(&self, slice: &LogSlice) -> bool {
+        let place = |it: &LogSlice| (it.segment_base_offset, it.position, it.length);
+        self.is_intact && place(&self.slice) == place(slice)
+    }
+}
+
 impl Log {
+    /// Prepares the check of `slice`, which a read has just returned, for a worker thread.
+    pub(in crate::storage::log) fn verify_job(
+        &mut self,
+        slice: &LogSlice,
+        epochs: &LeaderEpochCache,
+    ) -> Result<VerifyJob, StorageError> {
+        let limit = self.offset_after(slice)?;
+        Ok(VerifyJob { slice: slice.clone(), epochs: epochs.clone(), limit, is_intact: false })
+    }
+
     /// Whether the batch at `offset` is one of the last few of a log that is being appended to.
     #[must_use]
     pub fn is_fresh(&self, now: Tick, offset: Offset) -> bool {
@@ -69,8 +117,7 @@ impl Log {
             let (path, position) = (log.segment_path(base), position.into());
             Err(StorageError::Corrupt { path, position, problem })
         };
-        let (from, size) = (ScanStart { position, offset: base }, position + slice.length);
-        let mut scanner = SegmentScanner::new(Arc::clone(&slice.file), base, from, size, None);
+        let mut scanner = scanner_of(slice);
         let (mut next, mut follows_gap) = (start.max(base), false);
         let mut wrong_epoch = None;
         loop {
