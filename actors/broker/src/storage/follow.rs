@@ -383,7 +383,7 @@ impl Slot {
             }
             FollowerAction::ReportPosition if self.distrusts_tail(&message) => {
                 let mark = self.high_watermark.get().unwrap_or_default();
-                self.truncate(dir, mark, TruncationReason::Diverged)
+                self.truncate_diverged(dir, mark)
             }
             FollowerAction::ReportPosition => Ok(()),
             FollowerAction::Append(records) => {
@@ -483,10 +483,18 @@ impl Slot {
         self.log.raise_cleaned_end(cleaned.min(self.high_watermark.get()).unwrap_or_default());
     }
 
-    /// Truncates to the `common` offset. If the records after it have been used for compaction, the
+    /// Truncates to the `common` offset. If compaction may have used the records after it, the
     /// earlier values of their keys are missing, so the log starts again.
     fn truncate_diverged(&mut self, dir: &LogDir, common: Offset) -> Result<(), StorageError> {
         self.adopt_cleaner_checkpoint(dir);
+        // The log may have copied the gaps of another replica's compaction, which can have used any
+        // committed record. A mirror's leader makes this decision itself, and keeps its ISR.
+        if let Some(committed) = self.high_watermark.get().filter(|mark| common < *mark)
+            && self.log.log().config().compact
+            && !self.was_mirrored
+        {
+            self.log.raise_cleaned_end(committed);
+        }
         if common >= self.log.cleaned_end() {
             return self.truncate(dir, common, TruncationReason::Diverged);
         }

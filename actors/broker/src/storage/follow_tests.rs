@@ -180,6 +180,19 @@ fn a_follower_that_compacted_with_diverged_records_copies_its_log_again() {
 }
 
 #[test]
+fn a_follower_that_may_have_copied_compacted_segments_is_copied_again_if_it_loses_commits() {
+    for (committed, end, expected) in [(7, 7, vec![]), (8, 0, vec![7, 8, 9])] {
+        run(async |path| {
+            let rig = Rig::real(path);
+            let log = Arc::new(LogConfig { compact: true, ..LogConfig::default() });
+            rig.open(PartitionSpec { log, ..led_by(BrokerId(2)) }).await;
+            replicate(&rig, append_of(0..END), committed).await.expect("appended");
+            assert_eq!(kept_by(rig, path, diverge_at(7), end).await, expected);
+        });
+    }
+}
+
+#[test]
 fn a_compacted_log_is_also_copied_again_if_the_first_truncation_fails() {
     for file in [".log.aside", "cleaner-offset-checkpoint"] {
         run(async |path| {
@@ -354,4 +367,22 @@ fn a_replica_that_is_being_added_is_fsynced_before_it_reports_that_it_has_caught
         until(async || position().await.is_ok_and(|it| it.end == Offset(END))).await;
         assert!(rig.close().await);
     });
+}
+
+#[test]
+fn consumers_reach_the_end_of_an_only_replica_whose_checkpoint_was_raised() {
+    for file in ["recovery-point-offset-checkpoint", "replication-offset-checkpoint"] {
+        run(async |path| {
+            let rig = Rig::real(path);
+            rig.open(spec("heavy", 0)).await;
+            rig.append(&name(), -1, batch(5)).await.expect("appended");
+            assert!(rig.close().await);
+            std::fs::write(path.join(file), "0\n1\nheavy 0 95\n").expect("written");
+            let rig = Rig::real(path);
+            let end = rig.open(spec("heavy", 0)).await.log_end;
+            until(async || rig.partitions.high_watermark(&name()) == Some(end)).await;
+            assert_eq!(rig.offsets(&name()).await, [0, 94]);
+            assert!(rig.close().await);
+        });
+    }
 }

@@ -166,6 +166,7 @@ pub struct ReplaceJob {
 /// The outcome of a [`ReplaceJob`], to be passed to its log.
 #[derive(Debug)]
 pub struct Replaced {
+    pub(crate) cleaned_end: Offset,
     dropped_end: Offset,
     new: Vec<Segment>,
     pub(crate) producer_snapshots: Vec<Offset>,
@@ -181,8 +182,9 @@ impl ReplaceJob {
         let deleted = self.replace(dir);
         let load = |it: &CleanedSegment| Segment::on_disk(it.base_offset, it.size, 0, 0);
         let new = self.replacement.new.iter().map(load).collect();
+        let cleaned_end = self.replacement.cleaned_end;
         let Self { dropped_end, producer_snapshots, .. } = self;
-        Replaced { dropped_end, new, producer_snapshots, deleted }
+        Replaced { cleaned_end, dropped_end, new, producer_snapshots, deleted }
     }
 
     fn replace(&mut self, dir: Option<&LogDir>) -> Result<Vec<PathBuf>, StorageError> {

@@ -1,6 +1,6 @@
 //! What compaction needs from a partition's log: replacing segments, and rolling an idle one.
 
-use ottla_wire::base::{Offset, Tick};
+use ottla_wire::base::{Bug, Offset, Tick};
 
 use super::{PartitionLog, StorageError};
 use crate::storage::expired::Removals;
@@ -66,7 +66,10 @@ impl PartitionLog {
         let inside = self.snapshots.range(replacement.range()).copied();
         let merged = inside.filter(|it| !replacement.has_base(*it) && *it != newest).collect();
         let expired = self.expired.union(replacement.expired);
-        let cleaned_end = self.cleaned_end.max(replacement.cleaned_end);
+        let cleaned_end = match Bug::CompactionRecordedLate.is_planted() {
+            true => self.cleaned_end,
+            false => self.cleaned_end.max(replacement.cleaned_end),
+        };
         let mut job = self.log.begin_replace(replacement, merged)?;
         // It is safe to count a tombstone or a marker early: its records went in an earlier pass.
         let removals = Removals { expired, cleaned_end };
@@ -82,6 +85,10 @@ impl PartitionLog {
     /// The job has failed.
     pub fn complete_replace(&mut self, now: Tick, mut done: Replaced) -> Result<(), ReplaceError> {
         let merged = std::mem::take(&mut done.producer_snapshots);
+        debug_assert!(
+            done.cleaned_end <= self.cleaned_end,
+            "compaction has used records beyond the recorded cleaned end"
+        );
         let replaced = self.log.replacing().cloned().unwrap_or_default();
         // A replay of compacted batches would not give the state that the original ones have left.
         self.history.forget_below(replaced.end);
