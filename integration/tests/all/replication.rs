@@ -296,7 +296,9 @@ fn a_full_leader_with_uncommitted_records_can_be_trimmed() {
     assert!(run(&mut cluster, "trim t --before 1d").starts_with("Deleted 0 records"));
     // The leader deletes the records, but node 3 is still eligible to lead.
     let unconfirmed = said("trim t --offset 2");
-    assert!(unconfirmed.contains("the records could return"), "{unconfirmed}");
+    assert!(unconfirmed.contains("t was trimmed on its leaders"), "{unconfirmed}");
+    assert!(unconfirmed.contains("the records return"), "{unconfirmed}");
+    assert_eq!(list_offset(cluster.node(1), EARLIEST).map(|it| it.offset), Some(2));
 
     disk.fill();
     wait_for_line("refuses records for t-0", || said("cluster status"));

@@ -2,6 +2,8 @@
 
 use std::collections::BTreeMap;
 use std::io::Write;
+use std::pin::pin;
+use std::time::Duration;
 
 use kafka_protocol::error::ResponseError;
 use ottla_client::admin::{OffsetSpec, ResourceKind};
@@ -27,6 +29,9 @@ pub const TOOL: Tool = Tool {
     spec,
     run,
 };
+
+/// After this time, the command says what it is waiting for.
+const PATIENCE: Duration = Duration::from_secs(5);
 
 /// Each partition's current and new log start offset.
 type Plan = BTreeMap<TopicPartition, (i64, i64)>;
@@ -156,19 +161,40 @@ async fn delete(
     topic: &str,
     before: &BTreeMap<TopicPartition, Offset>,
 ) -> Result<(), Stop> {
-    for (at, result) in admin.delete_records_of(before).await? {
-        result.map_err(|error| match error {
-            ClientError::Refused(ResponseError::PolicyViolation) => policy_refusal(topic),
-            ClientError::TimedOut | ClientError::Refused(ResponseError::RequestTimedOut) => {
-                Stop::error(format!(
-                    "{at}: not every replica that may lead has confirmed the trim in time, so the \
-                     records could return. `ottla doctor` shows which broker is down or full"
-                ))
+    let mut deleting = pin!(admin.delete_records_of(before));
+    let results = if let Ok(results) = tokio::time::timeout(PATIENCE, &mut deleting).await {
+        results
+    } else {
+        eprintln!("Waiting for every replica that may be elected to confirm the trim.");
+        deleting.await
+    };
+    let mut late = Vec::new();
+    for (at, result) in results? {
+        match result {
+            Ok(_) => {}
+            Err(ClientError::Refused(ResponseError::PolicyViolation)) => {
+                return Err(policy_refusal(topic));
             }
-            error => Stop::error(format!("{at}: {error}")),
-        })?;
+            Err(ClientError::TimedOut | ClientError::Refused(ResponseError::RequestTimedOut)) => {
+                late.push(at);
+            }
+            Err(error) => return Err(Stop::error(format!("{at}: {error}"))),
+        }
     }
-    Ok(())
+    let Some(first) = late.first() else { return Ok(()) };
+    // A timeout does not tell whether the leader has acted.
+    let starts = kit::offsets(admin, &late, OffsetSpec::Earliest).await?;
+    let is_kept = |at: &&TopicPartition| starts.get(*at) < before.get(*at).map(|it| &it.0);
+    if let Some(at) = late.iter().find(is_kept) {
+        return Err(Stop::error(format!("{at} was not trimmed: the request timed out")));
+    }
+    Err(Stop::error(format!(
+        "{topic} was trimmed on its leaders, which frees their space, but the trim is unconfirmed \
+         in {}, such as {first}. A replica that may be elected is down or does not fetch; `ottla \
+         doctor` names it. It applies the trim when it follows again. If it becomes the leader \
+         first, the records return",
+        counted(late.len(), "partition")
+    )))
 }
 
 async fn plan(

@@ -5,7 +5,7 @@
 //! with a full disk does not fetch, and deleting records is the remedy for that. Instead, they
 //! cannot join the ISR before they have deleted them.
 
-use ottla_wire::base::{BrokerId, LeaderEpoch, Offset};
+use ottla_wire::base::{BrokerId, Bug, LeaderEpoch, Offset};
 
 use super::error::PartitionError;
 use super::machine::{Output, PartitionMachine, PendingAck};
@@ -54,12 +54,19 @@ impl<A, W> PartitionMachine<A, W> {
     /// Responds to the deletions that all possible leaders have applied.
     pub(super) fn complete_deletions(&mut self, out: &mut Vec<Output<A, W>>) {
         let Role::Leading(leading) = &self.role else { return };
+        let elr: &[_] = if Bug::TrimIgnoresEligibleReplica.is_planted() { &[] } else { &self.elr };
+        let has_deleted =
+            |id, ack: &PendingAck<A>| id == self.local || leading.has_deleted(id, ack.required);
         let is_done = |ack: &mut PendingAck<A>| {
-            let electable = leading.electable(&self.leadership, &self.elr);
-            electable.filter(|id| *id != self.local).all(|id| leading.has_deleted(id, ack.required))
+            leading.electable(&self.leadership, elr).all(|id| has_deleted(id, ack))
         };
-        let done = self.deletions.extract_if(.., is_done);
-        out.extend(done.map(|ack| Output::Acked { port: ack.port, result: Ok(()) }));
+        for ack in self.deletions.extract_if(.., is_done) {
+            debug_assert!(
+                self.elr.iter().all(|id| has_deleted(*id, &ack)),
+                "a clean election could undo an acknowledged deletion"
+            );
+            out.push(Output::Acked { port: ack.port, result: Ok(()) });
+        }
     }
 
     /// Fails the deletions whose deadline is at or before `due_ms`.
