@@ -119,7 +119,7 @@ impl Directory {
             .or_else(|| self.registered(self.remembered.as_ref()?, id))
     }
 
-    /// Where this node will look for `id` once that has registered the address that it `advertises`.
+    /// Where this node will look for `id` once that has registered what it `advertises`.
     pub(super) fn future_address(&self, id: BrokerId, advertises: Option<&str>) -> Option<Address> {
         self.configured(id).or_else(|| parse_address(advertises?)).or_else(|| self.address_of(id))
     }
