@@ -337,3 +337,7 @@ impl Handler<ListLogs> for StorageActor {
         self.slots.sizes()
     }
 }
+
+#[cfg(test)]
+#[path = "data_tests.rs"]
+mod tests;

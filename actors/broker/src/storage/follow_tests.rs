@@ -368,21 +368,3 @@ fn a_replica_that_is_being_added_is_fsynced_before_it_reports_that_it_has_caught
         assert!(rig.close().await);
     });
 }
-
-#[test]
-fn consumers_reach_the_end_of_an_only_replica_whose_checkpoint_was_raised() {
-    for file in ["recovery-point-offset-checkpoint", "replication-offset-checkpoint"] {
-        run(async |path| {
-            let rig = Rig::real(path);
-            rig.open(spec("heavy", 0)).await;
-            rig.append(&name(), -1, batch(5)).await.expect("appended");
-            assert!(rig.close().await);
-            std::fs::write(path.join(file), "0\n1\nheavy 0 95\n").expect("written");
-            let rig = Rig::real(path);
-            let end = rig.open(spec("heavy", 0)).await.log_end;
-            until(async || rig.partitions.high_watermark(&name()) == Some(end)).await;
-            assert_eq!(rig.offsets(&name()).await, [0, 94]);
-            assert!(rig.close().await);
-        });
-    }
-}

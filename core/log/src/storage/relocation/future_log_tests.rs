@@ -194,6 +194,15 @@ fn a_future_log_replaces_a_growing_log() {
 }
 
 #[test]
+fn the_cleaned_end_moves_with_the_log() {
+    let dirs = dirs(&CrashDisk::new());
+    let mut log = original(&dirs[0], 10);
+    log.raise_cleaned_end(Offset(12));
+    begin(&dirs[1], None).promote(&mut log, &dirs[0], None, Tick::at(1)).expect("taken");
+    assert_eq!(open(&dirs[1]).cleaned_end(), Offset(12));
+}
+
+#[test]
 fn a_future_log_deletes_only_what_its_source_has_deleted() {
     let disk = CrashDisk::new();
     let dirs = dirs(&disk);
