@@ -1,8 +1,9 @@
-//! Counts the groups of a broker and their offsets against a memory budget.
+//! Counts the groups of a broker, their offsets and their share partitions against a memory budget.
 //!
-//! Both outlast their clients and are loaded at each start, so a broker must not store more than it
-//! can load. Only the creation of a group is refused: one that exists can always commit, and what
-//! the log has is always loaded.
+//! These outlast their clients and are loaded at each start, so a broker must not store more than
+//! it can load. Only the creation of a group is refused: one that exists can always commit, and
+//! what the log has is always loaded. Another broker may hold a share partition's state, but on
+//! average each holds as much as it counts.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -19,7 +20,7 @@ const MAX_OUTLASTING_BYTES: usize = 256 << 20;
 /// The one group that the brokers form themselves, without which no connector runs.
 const CONNECT_GROUP: &str = "__connect";
 
-/// One coordinator's part of the count. A clone shares the budget, and has counted nothing yet.
+/// A coordinator's or a group's part of the count. A clone shares the budget, and starts at zero.
 #[derive(Debug)]
 pub struct OffsetMemory {
     max_bytes: usize,
@@ -73,7 +74,8 @@ impl OffsetMemory {
         }
     }
 
-    fn set(&mut self, bytes: usize) {
+    /// Replaces this part of the count.
+    pub(super) fn set(&mut self, bytes: usize) {
         // Most commits replace offsets, and need not touch the shared counter.
         if bytes != self.own {
             self.total.fetch_add(bytes.wrapping_sub(self.own), Ordering::Relaxed);

@@ -16,6 +16,8 @@ pub(crate) trait AnyGroup: Any + Debug + Send {
     fn group_type(&self) -> GroupType;
     fn group_state(&self) -> GroupState;
     fn size(&self) -> usize;
+    /// See [`Kind::state_bytes`].
+    fn state_bytes(&self) -> usize;
     /// The subscribed topics that exist.
     fn topic_names(&self) -> Vec<TopicName>;
     fn is_subscribed_to(&self, topic: &str) -> bool;
@@ -63,6 +65,10 @@ impl<K: Kind> AnyGroup for Group<K> {
 
     fn size(&self) -> usize {
         self.members.len()
+    }
+
+    fn state_bytes(&self) -> usize {
+        self.kind.state_bytes()
     }
 
     fn topic_names(&self) -> Vec<TopicName> {

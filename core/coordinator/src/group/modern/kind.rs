@@ -64,6 +64,11 @@ pub(crate) trait Kind: Default + Debug + Send + Sized + 'static {
         value: Option<&[u8]>,
     ) -> Result<(), RecordError>;
 
+    /// The estimated memory of what other coordinators keep for the group.
+    fn state_bytes(&self) -> usize {
+        0
+    }
+
     /// The topics whose creation, deletion or growth calls for a new assignment.
     fn subscribed_topics(group: &Group<Self>) -> BTreeSet<TopicName>;
 

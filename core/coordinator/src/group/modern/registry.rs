@@ -30,17 +30,24 @@ pub(crate) struct Slot {
     /// The group's last records.
     written: Sequence,
     _reservation: Reservation,
+    state_memory: OffsetMemory,
 }
 
 impl Slot {
-    fn new<K: Kind>(group: Group<K>, memory: &MemberMemory) -> Self {
+    fn new<K: Kind>(group: Group<K>, memory: &MemberMemory, stored: &OffsetMemory) -> Self {
         Self {
             _reservation: memory.reserve(size_of::<Group<K>>() + group.id.len()),
             group: Box::new(group),
             timer: None,
             checked_run: None,
             written: Sequence::default(),
+            state_memory: stored.clone(),
         }
+    }
+
+    /// Brings the group's part of the memory count up to date, after a record of it.
+    fn count_state(&mut self) {
+        self.state_memory.set(self.group.state_bytes());
     }
 }
 
@@ -115,7 +122,7 @@ impl GroupCoordinator {
             })?;
             let mut group = Group::<K>::new(Arc::from(id));
             group.request_rebalance();
-            self.modern.insert(Arc::clone(&group.id), Slot::new(group, &self.held));
+            self.insert_modern(group);
         }
         let (mut step, mut result) = (Some(step), None);
         self.step(now, id, out, &mut |group, cx| {
@@ -123,6 +130,11 @@ impl GroupCoordinator {
             !is_new || matches!(result, Some(Ok(_)))
         });
         result.expect("the group exists and has this kind")
+    }
+
+    fn insert_modern<K: Kind>(&mut self, group: Group<K>) {
+        let id = Arc::clone(&group.id);
+        self.modern.insert(id, Slot::new(group, &self.held, &self.offset_memory));
     }
 
     fn check_creation(&self, id: &str, wanted: GroupType, entry: Entry) -> Result<(), Rejection> {
@@ -201,6 +213,7 @@ impl GroupCoordinator {
         let written = out.log_applied(records);
         if let Some(slot) = self.modern.get_mut(id) {
             slot.written = written;
+            slot.count_state();
         }
         if let Some(classic) = replaced {
             self.cancel_timers(&classic);
@@ -256,10 +269,13 @@ impl GroupCoordinator {
                 let mut group = Group::<K>::new(Arc::from(key.group));
                 group.load(key, record, &self.held).map(|()| {
                     self.groups.remove(key.group);
-                    self.modern.insert(Arc::clone(&group.id), Slot::new(group, &self.held));
+                    self.insert_modern(group);
                 })
             }
         };
+        if let Some(slot) = self.modern.get_mut(key.group) {
+            slot.count_state();
+        }
         if let Err(error) = loaded {
             tracing::warn!(group = key.group, key = key.code, %error, "cannot read a group record");
         }

@@ -40,6 +40,10 @@ impl Kind for Share {
     const TYPE: GroupType = GroupType::Share;
     const KEYS: Keys = SHARE_KEYS;
 
+    fn state_bytes(&self) -> usize {
+        self.topics.values().map(TopicState::bytes).sum()
+    }
+
     fn write_epoch(group: &Group<Self>) -> impl Field {
         ShareEpochValue { epoch: group.epoch, metadata_hash: group.metadata_hash }
     }

@@ -20,6 +20,8 @@ use crate::share_state::{ShareKey, StateChange};
 const RETRY_BACKOFF_MS: u64 = 1_000;
 /// The most deleted topics that a group remembers.
 const MAX_DELETED_TOPICS: usize = 100;
+/// The memory of a share partition in its coordinator, without unfinished records.
+const PARTITION_BYTES: usize = 500;
 
 /// Clients repeat a request after this error.
 pub(super) const BUSY: ResponseError = ResponseError::CoordinatorLoadInProgress;
@@ -40,6 +42,11 @@ pub(super) struct TopicState {
 impl TopicState {
     fn new(name: TopicName, known: i32) -> Self {
         Self { name, known, created: 0, is_deleting: false, copied: BTreeSet::new() }
+    }
+
+    /// The estimated memory of the state in this topic.
+    pub(super) fn bytes(&self) -> usize {
+        usize::try_from(self.known).unwrap_or(0) * PARTITION_BYTES
     }
 }
 

@@ -98,6 +98,24 @@ fn partitions_and_topics_that_come_later_start_at_their_first_record() {
 }
 
 #[test]
+fn the_state_of_each_partition_counts_towards_the_memory_of_groups() {
+    let (mut it, _) = running();
+    let used = |it: &Harness| it.machine().offset_memory.used();
+    it.cluster.set_topic("t", 1_000);
+    it.image(TopicChange::PartitionsAdded);
+    beat(&mut it, "a", 2, &[]).unwrap();
+    finish(&mut it, Ok(()));
+    assert!(used(&it) >= 500_000, "{}", used(&it));
+    it.reload();
+    assert!(used(&it) >= 500_000, "{}", used(&it));
+    finish(&mut it, Ok(()));
+    beat(&mut it, "a", -1, &[]).unwrap();
+    it.call("client", Request::Delete(GROUP.into()));
+    finish(&mut it, Ok(()));
+    assert_eq!(used(&it), 0);
+}
+
+#[test]
 fn a_recreated_topic_gets_new_state() {
     let (mut it, _) = running();
     it.cluster.remove_topic("t");
