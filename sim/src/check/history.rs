@@ -198,12 +198,20 @@ impl History {
         })
     }
 
+    /// Whether the record at `offset` was trimmed before faults destroyed the partition's log. No
+    /// fault is charged with its loss, yet an older copy of the log may have taken over.
+    fn is_lost_after_trim(&self, partition: Partition, offset: i64) -> bool {
+        offset < self.deleted_before(partition) && self.has_lost_records(partition)
+    }
+
     fn is_explained(&self, suspicion: &Suspicion) -> bool {
         match *suspicion {
-            Suspicion::Changed { partition, offset, records } => records
-                .iter()
-                .flatten()
-                .any(|id| self.destroyed.contains(&(*id, partition, offset))),
+            Suspicion::Changed { partition, offset, records } => {
+                let is_destroyed =
+                    |id: &RecordId| self.destroyed.contains(&(*id, partition, offset));
+                records.iter().flatten().any(is_destroyed)
+                    || self.is_lost_after_trim(partition, offset)
+            }
             Suspicion::Incomplete { id, partition, offset } => {
                 self.destroyed.contains(&(id, partition, offset))
             }
@@ -253,8 +261,7 @@ impl History {
         *known = before.max(*known);
     }
 
-    /// Checks that no deleted record is back. Holds only while no broker has failed: one that was
-    /// down misses the deletion.
+    /// Checks that no record is back whose deletion was acknowledged.
     pub(crate) fn check_deletions(&mut self, logs: &Logs) {
         for (partition, log) in logs {
             let deleted = self.confirmed_deleted.get(partition).copied().unwrap_or(0);
@@ -277,7 +284,7 @@ impl History {
     }
 
     /// Checks that a restart did not change the logs. Only the log start offset may differ:
-    /// retention may have advanced it, or a crash may have undone a deletion.
+    /// retention may have advanced it, or a crash may have undone an unacknowledged deletion.
     pub(crate) fn compare(&mut self, before: &Logs, after: &Logs) {
         for (partition, before) in before {
             let after = after.get(partition).map_or(&[][..], Vec::as_slice);
@@ -305,6 +312,7 @@ impl History {
             // a log that knows of its lost tail does not reuse those offsets
             let is_destroyed = |at| {
                 self.allowed_gaps.contains(&(partition, at))
+                    || self.is_lost_after_trim(partition, at)
                     || self.destroyed.iter().any(|it| (it.1, it.2) == (partition, at))
             };
             let mut gaps = log.windows(2).filter(|pair| pair[1].0 != pair[0].0 + 1);
@@ -458,6 +466,18 @@ mod tests {
         history.destroyed.insert((id(1, 2), 0, 7));
         let found = check(history, &[(0, id(2, 1))]);
         assert!(found.len() == 1 && found[0].contains("number: 2 } is lost"), "{found:?}");
+    }
+
+    #[test]
+    fn trimmed_records_may_leave_a_gap_only_after_an_excused_loss() {
+        for is_destroyed in [false, true] {
+            let mut history = History::default();
+            history.acknowledge(id(1, 3), 0, Some(2));
+            history.delete(0, 2);
+            history.destroyed.extend(is_destroyed.then_some((id(1, 3), 0, 2)));
+            let found = check(history, &[(0, id(1, 1)), (3, id(1, 4))]);
+            assert_eq!(found.len(), if is_destroyed { 0 } else { 2 }, "{found:?}");
+        }
     }
 
     #[test]
