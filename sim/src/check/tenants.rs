@@ -28,9 +28,6 @@ pub(crate) struct TenantTopic {
     pub(crate) earlier_losses: usize,
     /// The number of unclean elections before the topic first allowed them.
     pub(crate) earlier_unclean_elections: Option<u64>,
-    /// Whether a DeleteRecords has failed. If only a former leader applied it, that replica sets
-    /// its log aside and copies it again.
-    pub(crate) has_failed_deletion: bool,
     /// The values that were acknowledged and that nothing may have deleted, by offset.
     pub(crate) required: BTreeMap<i64, Bytes>,
 }
@@ -80,7 +77,6 @@ impl TenantTopic {
             let set_aside = disk.log_files(&self.partition, |it| it.starts_with(".aside"));
             if let Some(file) = set_aside.iter().find(|file| self.has_acknowledged(file, disk))
                 && !env.config.damages_files
-                && !self.has_failed_deletion
             {
                 return Err(format!("node {node} has set {} aside", file.path.display()));
             }

@@ -98,7 +98,6 @@ impl Tenant {
         topic.required = topic.required.split_off(&before);
         if self.admin.delete_records(&topic.partition, Offset(before)).await.is_err() {
             self.deletion_in_doubt = self.deletion_in_doubt.max(before);
-            topic.has_failed_deletion = true;
         }
     }
 

@@ -149,7 +149,6 @@ impl Tenant {
                     copies,
                     earlier_losses,
                     earlier_unclean_elections: None,
-                    has_failed_deletion: false,
                     required: BTreeMap::new(),
                 });
             }
