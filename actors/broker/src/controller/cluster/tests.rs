@@ -17,6 +17,7 @@ use uuid::Uuid;
 use super::peer::ConnectError;
 use super::*;
 use crate::broker::Broker;
+use crate::partition::testing::until;
 use crate::requests::encode;
 use crate::test_kit::start_in_cluster;
 
@@ -271,7 +272,7 @@ async fn a_refusal_does_not_count_against_a_node_that_is_known_to_listen_elsewhe
     let connection = Arc::new(ConnectionInfo::new(listener.bound, listener));
     let sender = Sender { node_id: BrokerId(3), incarnation_id: Uuid::from_u128(3) };
     assert!(handles.sessions.on_poll(sender, &connection, None).is_some());
-    crate::partition::testing::until(async || handles.sessions.route(BrokerId(3)).is_none()).await;
+    until(async || handles.sessions.route(BrokerId(3)).is_none()).await;
     assert!(!counts_as_down(3).await, "it has stalled, and its connection is open");
     drop(connection);
     assert!(counts_as_down(3).await);
@@ -291,6 +292,16 @@ async fn a_controller_is_reachable_only_where_it_responds_itself() {
     assert!(!peers.is_reachable(BrokerId(4), Some(&refusing)).await);
     assert!(!peers.is_reachable(BrokerId(4), Some(&taken)).await, "node 1 responds there");
     assert!(!peers.is_reachable(BrokerId(4), None).await);
+    broker.stop().await;
+    controller.stop().await;
+}
+
+#[actix::test]
+async fn a_sole_controller_does_not_reuse_the_first_terms_of_an_earlier_cluster() {
+    let dirs = [(); 2].map(|()| tempfile::tempdir().unwrap());
+    let [controller, broker] = start_pair(&dirs).await.unwrap();
+    let cluster = controller.node().controller.cluster().unwrap();
+    until(async || cluster.leader_and_epoch().is_some_and(|(_, term)| term >= 1_000)).await;
     broker.stop().await;
     controller.stop().await;
 }
