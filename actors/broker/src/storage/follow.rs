@@ -492,6 +492,8 @@ impl Slot {
         if let Some(committed) = self.high_watermark.get().filter(|mark| common < *mark)
             && self.log.log().config().compact
             && !self.was_mirrored
+            && !Bug::CompactionForgotten.is_planted()
+            && !Bug::CompactionRecordedLate.is_planted()
         {
             self.log.raise_cleaned_end(committed);
         }
