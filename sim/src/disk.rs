@@ -27,6 +27,8 @@ use crate::trace::Trace;
 
 /// The errno of a failed disk.
 const EIO: i32 = 5;
+/// The errno of a file system that the kernel has made read-only after an error.
+const EROFS: i32 = 30;
 
 /// The disk size in bytes.
 const TOTAL: u64 = 4 << 20;
@@ -97,10 +99,19 @@ pub(crate) struct SimDisk {
     /// Whether each write to a replica's segment takes [`STALL`], and hangs on a worker thread.
     is_stalling: Arc<Mutex<bool>>,
     segment_opened: Arc<Notify>,
+    /// How long an fsync of a future replica's segment takes, if it is slow.
+    future_sync_time: Arc<Mutex<Option<Duration>>>,
+    /// The directory of the replica whose next swap of segments fails.
+    doomed_log: Arc<Mutex<Option<PathBuf>>>,
+    swap_failed: Arc<Notify>,
     /// The segments of replicas that a broker has truncated since they were last taken.
     truncated: Arc<Mutex<Vec<PathBuf>>>,
     /// The failed directory, if any. All I/O below it fails.
     broken: Arc<Mutex<Option<PathBuf>>>,
+    /// The directory, if any, below which files can be read, but not created or written.
+    read_only: Arc<Mutex<Option<PathBuf>>>,
+    /// By how many bits the broker's byte thresholds are shifted to the right.
+    threshold_shift: u32,
     trace: Trace,
 }
 
@@ -122,10 +133,20 @@ impl SimDisk {
             is_metadata_full: Arc::default(),
             is_stalling: Arc::default(),
             segment_opened: Arc::default(),
+            future_sync_time: Arc::default(),
+            doomed_log: Arc::default(),
+            swap_failed: Arc::default(),
             truncated: Arc::default(),
             broken: Arc::default(),
+            read_only: Arc::default(),
+            threshold_shift: 0,
             trace,
         }
+    }
+
+    /// Returns the same disk for a broker whose byte thresholds are shifted to the right.
+    pub(crate) fn with_threshold_shift(&self, threshold_shift: u32) -> Self {
+        Self { threshold_shift, ..self.clone() }
     }
 
     /// Simulates a crash and returns the disk as found afterwards. `self` is unusable from then on.
@@ -340,9 +361,34 @@ impl SimDisk {
         self.segment_opened.notified().await;
     }
 
+    pub(crate) fn set_future_sync_time(&self, time: Option<Duration>) {
+        *self.future_sync_time.lock() = time;
+    }
+
+    /// Resolves once the next swap of segments of `partition` has removed the old ones. All I/O of
+    /// that replica fails from then on, so a kill at once leaves what one in mid-swap would.
+    pub(crate) async fn fail_in_swap(&self, partition: &TopicPartition) {
+        *self.doomed_log.lock() = self.log_dirs(partition).next();
+        self.swap_failed.notified().await;
+    }
+
+    /// Empties the page cache of a running broker. That keeps reading its incarnation files, so
+    /// they stay cached; a start that finds them evicted takes the volume for remounted.
+    pub(crate) fn evict_pages(&self) {
+        self.disk.evict_pages();
+        for dir in self.subdirs(Path::new(ROOT)) {
+            drop(self.content(&dir.join("ottla.incarnation")));
+        }
+    }
+
     /// Makes the disk of log directory `dir` fail, or repairs it with `None`.
     pub(crate) fn set_broken(&self, dir: Option<&str>) {
         *self.broken.lock() = dir.map(|name| Path::new(ROOT).join(name));
+    }
+
+    /// Makes the disk of log directory `dir` read-only, or repairs it with `None`.
+    pub(crate) fn set_read_only(&self, dir: Option<&str>) {
+        *self.read_only.lock() = dir.map(|name| Path::new(ROOT).join(name));
     }
 
     /// See [`CrashDisk::spoil_sector`].
@@ -437,8 +483,11 @@ impl SimDisk {
         path.parent().map_or(Ok(()), |dir| self.disk.sync_dir(dir))
     }
 
-    /// Allocates space for `bytes` at `path`, or fails if the disk is full.
+    /// Allocates space for `bytes` at `path`, or fails if the disk is full or read-only.
     fn allocate(&self, path: &Path, bytes: u64) -> io::Result<()> {
+        if self.read_only.lock().as_ref().is_some_and(|dir| path.starts_with(dir)) {
+            return Err(io::Error::from_raw_os_error(EROFS));
+        }
         if *self.is_metadata_full.lock() && path.starts_with(METADATA_DIR) {
             return Err(io::ErrorKind::StorageFull.into());
         }
@@ -464,6 +513,11 @@ fn is_replica_segment(path: &Path) -> bool {
         && !path.parent().is_some_and(|dir| dir.ends_with(names::METADATA_LOG_DIR))
 }
 
+fn is_future_segment(path: &Path) -> bool {
+    let dir = path.parent().and_then(|dir| dir.file_name()?.to_str());
+    is_replica_segment(path) && dir.and_then(names::partition_of_future).is_some()
+}
+
 impl fmt::Debug for SimDisk {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("SimDisk")
@@ -476,6 +530,13 @@ impl DiskLayer for SimDisk {
     }
 
     fn before(&self, call: DiskCall<'_>) -> io::Result<()> {
+        if let DiskCall::Rename(from, _) = call
+            && from.extension().is_some_and(|it| it == "swap")
+            && let Some(log) = self.doomed_log.lock().take_if(|log| from.starts_with(log))
+        {
+            *self.broken.lock() = Some(log);
+            self.swap_failed.notify_one();
+        }
         self.check_failed(call.path())?;
         // the inspection that precedes the actors runs on no machine's clock
         if matches!(call, DiskCall::Open(path, _) if is_replica_segment(path))
@@ -526,7 +587,13 @@ impl DiskLayer for SimDisk {
                     rest.free += freed;
                 }
             }
-            FileCall::Sync => self.trace.note("sync", 0, &[]),
+            FileCall::Sync => {
+                self.trace.note("sync", 0, &[]);
+                if let Some(time) = self.future_sync_time.lock().filter(|_| is_future_segment(path))
+                {
+                    SimulatedWorld::hang_work(time);
+                }
+            }
             _ => {}
         }
         Ok(())
@@ -536,6 +603,10 @@ impl DiskLayer for SimDisk {
         let free = if *self.is_nearly_full.lock() { TOTAL / 10 } else { TOTAL };
         let free = self.full.lock().map_or(free, |rest| rest.free);
         Some(DiskSpace { free, total: TOTAL })
+    }
+
+    fn scaled(&self, threshold: u64) -> u64 {
+        (threshold >> self.threshold_shift).max(1)
     }
 
     fn dirty_allowance(&self) -> u64 {

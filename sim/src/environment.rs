@@ -19,6 +19,7 @@ use crate::links::LinkQuality;
 use crate::net::Network;
 use crate::plan::Event;
 use crate::run_config::RunConfig;
+use crate::swarm::resources;
 use crate::topology::Topology;
 use crate::trace::{Trace, elapsed_text};
 use crate::zookeeper::ZooKeeper;
@@ -51,6 +52,8 @@ pub(crate) struct Environment {
     pub(crate) hangs_until: Cell<Option<Instant>>,
     /// Whether a fault has damaged or removed a producer snapshot.
     pub(crate) has_lost_snapshots: Cell<bool>,
+    /// Whether a fault has removed, replaced or damaged a file that holds log start offsets.
+    pub(crate) has_lost_log_starts: Cell<bool>,
     /// When a fault last hit a node or the network.
     disturbed_at: Cell<Option<Instant>>,
 }
@@ -83,6 +86,7 @@ impl Environment {
             actions: RefCell::default(),
             hangs_until: Cell::default(),
             has_lost_snapshots: Cell::default(),
+            has_lost_log_starts: Cell::default(),
             disturbed_at: Cell::default(),
         }
     }
@@ -100,6 +104,12 @@ impl Environment {
         ];
         let snapshots = variation.entries_per_snapshot;
         lines.extend(snapshots.map(|entries| format!("metadata entries per snapshot: {entries}")));
+        for node in 1..=self.topology.size() {
+            let shift = Some(resources::threshold_shift(self, node)).filter(|it| *it > 0);
+            lines.extend(shift.map(|it| format!("node {node}: byte thresholds divided by 2^{it}")));
+            let own = resources::memory_settings(self, node).into_iter();
+            lines.extend(own.map(|(key, value)| format!("node {node}: {key}={value:?}")));
+        }
         let settings = self.config.settings(*brokers).into_iter();
         lines.extend(settings.map(|(key, value)| format!("{key}={value:?}")));
         lines
@@ -119,11 +129,6 @@ impl Environment {
     /// Records that a fault hits a node or the network now.
     pub(crate) fn disturb(&self) {
         self.disturbed_at.set(Some(Instant::now()));
-    }
-
-    /// Whether no fault has hit a node or the network in this run.
-    pub(crate) fn is_undisturbed(&self) -> bool {
-        self.disturbed_at.get().is_none()
     }
 
     /// Whether the nodes and the network have been healthy since `since`, so that requests must

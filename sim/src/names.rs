@@ -44,6 +44,10 @@ impl Names {
         self.0.lock().swapped = hosts;
     }
 
+    pub(crate) fn is_swapped(&self) -> bool {
+        self.0.lock().swapped.is_some()
+    }
+
     /// Resolves a host name or an IP address on the host `from`.
     ///
     /// # Errors

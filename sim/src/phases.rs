@@ -21,6 +21,7 @@ use crate::links::LinkQuality;
 use crate::net::HostId;
 use crate::operator::Operator;
 use crate::plan::Event;
+use crate::swarm::resources;
 use crate::workload::Workload;
 use crate::{balancer, coverage, zookeeper};
 
@@ -59,7 +60,8 @@ pub(crate) async fn run(
             Ok::<_, String>(backups)
         };
         let (backups, ()) = try_join(load, remaining_faults).await?;
-        if plan.iter().all(|event| event.fault.spares_disks()) {
+        if plan.iter().all(|event| event.fault.spares_disks()) && !cluster.env.config.damages_files
+        {
             availability::check_producer_ids(cluster, ProducerId(0))?;
         }
         if cluster.env.config.balances {
@@ -77,6 +79,7 @@ pub(crate) async fn run(
         biased;
         Err(error) = cluster.supervise() => Err(error),
         Err(error) = observer::watch(&cluster.env) => Err(error),
+        never = resources::evict_pages(&cluster.env) => match never {},
         result = phases => result,
     };
     if !cluster.env.config.damages_files {
@@ -125,6 +128,9 @@ async fn inject_under_load(
     }
     if let Some(outage) = cluster.env.config.outage {
         Box::pin(failover::demand(cluster, outage)).await?;
+    }
+    if let Some(incident) = cluster.env.config.incident {
+        Box::pin(Operator::new(cluster).run_incident(incident)).await?;
     }
 
     cluster.env.net.links.set_quality(LinkQuality::default());
@@ -195,9 +201,7 @@ pub(crate) async fn verify(cluster: &Cluster) -> Result<Logs, String> {
     let env = &cluster.env;
     wait_for_hung_calls(cluster).await;
     let logs = read_logs(cluster, "after the faults").await?;
-    if env.is_undisturbed() {
-        env.history.borrow_mut().check_deletions(&logs);
-    }
+    check_deletions(cluster, &logs);
     // let closed connections finish their cleanup
     sleep(Duration::from_secs(1)).await;
     if env.topology.is_cluster() {
@@ -226,6 +230,7 @@ pub(crate) async fn verify(cluster: &Cluster) -> Result<Logs, String> {
     drop(machines);
     let again = read_logs(cluster, "after the final restart").await?;
     env.history.borrow_mut().compare(&logs, &again);
+    check_deletions(cluster, &again);
     for topic in env.tenant_topics.take() {
         topic.verify(env).await;
     }
@@ -247,6 +252,14 @@ pub(crate) async fn verify(cluster: &Cluster) -> Result<Logs, String> {
         Box::pin(idle_week::demand(cluster)).await?;
     }
     Ok(logs)
+}
+
+/// Every replica that may lead has made an acknowledged trim durable, so only the loss of files can
+/// bring its records back.
+fn check_deletions(cluster: &Cluster, logs: &Logs) {
+    if !cluster.env.has_lost_log_starts.get() {
+        cluster.env.history.borrow_mut().check_deletions(logs);
+    }
 }
 
 /// Waits for all transactions to end and for the cleaner to catch up. Then enters what a consumer

@@ -5,6 +5,7 @@ use std::time::Duration;
 use crate::Options;
 use crate::fault::Fault;
 use crate::plan::Event;
+use crate::swarm::incident::Incident;
 use crate::swarm::outage::Outage;
 use crate::swarm::variation::Variation;
 use crate::topics::{LOCK_MS, OFFSETS_PARTITIONS, TRANSACTIONAL_IDS};
@@ -32,8 +33,6 @@ pub(crate) struct RunConfig {
     pub(crate) polls_offsets: bool,
     /// Whether the disks are read around each commit, which makes a run slower.
     pub(crate) inspects_commits: bool,
-    /// Whether the disks are read after some acknowledgements, which makes a run slower.
-    pub(crate) inspects_acknowledgements: bool,
     pub(crate) workloads: Vec<Workload>,
     /// Whether the balancer is on.
     pub(crate) balances: bool,
@@ -70,6 +69,12 @@ pub(crate) struct RunConfig {
     pub(crate) upgrade_at: Option<Duration>,
     /// How a broker stops serving after the faults.
     pub(crate) outage: Option<Outage>,
+    /// What happens after the faults of a run without an outage.
+    pub(crate) incident: Option<Incident>,
+    /// Whether a slow disk or a cut can delay any step long after its injection.
+    pub(crate) has_lasting_delays: bool,
+    /// Whether the run is one of the swarm, which also affords the slower checks.
+    pub(crate) is_swarm: bool,
     pub(crate) variation: Variation,
 }
 
@@ -115,8 +120,13 @@ impl RunConfig {
         });
         let has_clock_skew = has(Fault::Clock);
         let tombstone_ms = [2_000, 5_000][rng.usize(..2)];
-        let variation = Variation::draw(seed, options);
+        let mut variation = Variation::draw(seed, options);
         let outage = Outage::draw(seed, options, plan, &variation);
+        let incident = Incident::draw(seed, options, plan).filter(|_| outage.is_none());
+        if let Some(incident) = incident {
+            incident.adapt(&mut variation);
+        }
+        let incident_damages = incident.is_some_and(Incident::damages_files);
         Self {
             pace_ms,
             retention,
@@ -126,7 +136,6 @@ impl RunConfig {
             fetchers,
             polls_offsets,
             inspects_commits: rng.u8(..4) == 0 && machines > 1,
-            inspects_acknowledgements: options.is_swarm,
             workloads: options.workloads.clone(),
             balances: machines > 1 && options.workloads.contains(&Workload::Balancer),
             tombstone_ms,
@@ -143,22 +152,30 @@ impl RunConfig {
                 Fault::DamageIndexes,
             ]
             .into_iter()
-            .any(has),
+            .any(has)
+                || incident == Some(Incident::RottenIndex),
             has_bucket: options.backup,
             stale_copy_at: plan.iter().find(|it| it.fault == Fault::StaleCopy).map(|it| it.at),
             backup_retention_ms: [20_000, 3_600_000][rng.usize(..2)],
             may_lose_records: has_outage
                 && (machines > 1 || losses > 0)
                 && !(leader_syncs && only_loses_power),
-            damages_files: plan.iter().any(|event| event.fault.damages_files()),
+            damages_files: incident_damages || plan.iter().any(|it| it.fault.damages_files()),
             demands_progress: options.is_swarm && machines > 1,
             has_backlog: options.is_swarm && options.workloads.contains(&Workload::Groups),
             has_mild_faults: options.is_swarm
                 && plan.iter().all(|event| is_mild(event.fault))
-                && !outage.is_some_and(Outage::hits_disk),
+                && !outage.is_some_and(Outage::hits_disk)
+                && !incident_damages,
             upgrade_at: (options.is_swarm && has(Fault::OldLevel) && rng.bool())
                 .then(|| options.length.mul_f64(rng.f64())),
             outage,
+            incident,
+            has_lasting_delays: plan
+                .iter()
+                .any(|it| it.fault.lingers() && it.fault != Fault::DuplicateId)
+                || outage.is_some_and(Outage::hits_disk),
+            is_swarm: options.is_swarm,
             variation,
         }
     }

@@ -1,18 +1,19 @@
 //! Tests of the swarm: that its seeds hold, and that it finds planted bugs without any help.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use ottla_wire::base::Bug;
 
 use super::*;
 use crate::run_config::RunConfig;
 use crate::scenarios::first_seed;
+use crate::swarm::incident::Incident;
 use crate::swarm::outage::Outage;
 #[cfg(debug_assertions)]
 use crate::swarm::variation::Variation;
 
 /// The bugs that only the swarm looks for.
-pub(crate) const BUGS: [Bug; 23] = [
+pub(crate) const BUGS: [Bug; 33] = [
     Bug::UnusedEpochKept,
     Bug::LateResponseAppended,
     Bug::LogStartInherited,
@@ -36,6 +37,16 @@ pub(crate) const BUGS: [Bug; 23] = [
     Bug::WaitingJobExpires,
     Bug::DeadLetterExpires,
     Bug::OffsetExpiresWithinLog,
+    Bug::ColdReadCutShort,
+    Bug::MoveWaitsForIdleLog,
+    Bug::CompactionRecordedLate,
+    Bug::TrimIgnoresEligibleReplica,
+    Bug::LeaderWithoutLog,
+    Bug::InquiryCountsAsRestore,
+    Bug::DuplicateReplacesBroker,
+    Bug::CommandsUseListedAddress,
+    Bug::QuorumSharesClientBudget,
+    Bug::OldAddressFencesBroker,
 ];
 
 #[test]
@@ -66,6 +77,20 @@ fn a_few_thousand_seeds_draw_every_outage_and_the_largest_cluster() {
     assert_eq!(outages.len(), 7, "{outages:?}");
     let large = (0..5_000).filter(|seed| Options::swarm(*seed).machines == MAX_BROKERS).count();
     assert!((3..=20).contains(&large), "{large}");
+}
+
+fn incident(seed: u64) -> Option<Incident> {
+    let options = Options::swarm(seed);
+    RunConfig::draw(seed, &plan::draw(seed, &options), &options).incident
+}
+
+#[test]
+fn a_thousand_seeds_draw_every_incident_several_times() {
+    let mut seeds = BTreeMap::<_, Vec<_>>::new();
+    for (seed, incident) in (0..1_000).filter_map(|seed| Some((seed, incident(seed)?))) {
+        seeds.entry(incident).or_default().push(seed);
+    }
+    assert!(seeds.len() == 12 && seeds.values().all(|it| it.len() >= 4), "{seeds:?}");
 }
 
 fn assert_holds(seed: u64) -> Outcome {
@@ -205,6 +230,7 @@ fn the_first_seeds_hold() {
 enum Lead {
     Fault(Fault),
     Outage(Outage),
+    Incident(Incident),
 }
 
 /// What narrows the search for `bug`, and the seed that last found it. The bugs of the team and of
@@ -228,6 +254,16 @@ fn lead(bug: Bug) -> Option<(Lead, u64)> {
         Bug::CommitBeforeFlush => (Lead::Fault(Fault::SlowDisk), 47),
         Bug::ReplayAfterTruncation => (Lead::Fault(Fault::Cut), 516),
         Bug::JournalReusedEarly => (Lead::Fault(Fault::Restart), 15),
+        Bug::ColdReadCutShort => (Lead::Incident(Incident::ColdBacklog), 85),
+        Bug::MoveWaitsForIdleLog => (Lead::Incident(Incident::BusyMove), 253),
+        Bug::CompactionRecordedLate => (Lead::Incident(Incident::UncleanElection), 32),
+        Bug::TrimIgnoresEligibleReplica => (Lead::Incident(Incident::Trim), 49),
+        Bug::LeaderWithoutLog => (Lead::Incident(Incident::DeadDisk), 90),
+        Bug::InquiryCountsAsRestore => (Lead::Incident(Incident::WrongReplacement), 26),
+        Bug::DuplicateReplacesBroker => (Lead::Incident(Incident::DuplicateLoop), 127),
+        Bug::CommandsUseListedAddress => (Lead::Incident(Incident::OutdatedAddress), 152),
+        Bug::QuorumSharesClientBudget => (Lead::Incident(Incident::Crowd), 9),
+        Bug::OldAddressFencesBroker => (Lead::Incident(Incident::FormerVoter), 8),
         _ => return None,
     })
 }
@@ -241,6 +277,7 @@ fn planted_bugs_are_found_within_a_thousand_seeds() {
     for (bug, (lead, last_seed)) in bugs.filter_map(|bug| Some((bug, lead(bug)?))) {
         let is_likely = |seed: &u64| match lead {
             Lead::Outage(it) => outage(*seed) == Some(it),
+            Lead::Incident(it) => incident(*seed) == Some(it),
             Lead::Fault(fault) => Options::swarm(*seed).faults.contains(&fault),
         };
         let likely = (0..1_000).filter(is_likely);

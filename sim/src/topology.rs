@@ -37,6 +37,8 @@ pub(crate) const ZOOKEEPER: HostId = 51;
 pub(crate) const DRILL: HostId = 52;
 /// The machine whose clock the copies of all nodes use.
 pub(crate) const COPIES: HostId = 53;
+/// A machine on which nothing listens.
+pub(crate) const VACANT: HostId = 54;
 
 /// The `process.roles` of a node.
 #[derive(Clone, Copy, Debug)]
@@ -157,6 +159,21 @@ impl Topology {
         ]
     }
 
+    /// Returns the setting by which a node finds the voters. `machine_of` says where that node
+    /// expects each, or leaves it out.
+    pub(crate) fn voter_list(
+        &self,
+        machine_of: impl Fn(HostId) -> Option<HostId>,
+    ) -> (&'static str, String) {
+        let (key, prefix): (_, fn(HostId) -> String) = match self.discovers_voters {
+            true => ("controller.quorum.bootstrap.servers", |_| String::new()),
+            false => ("controller.quorum.voters", |id| format!("{id}@")),
+        };
+        let voter =
+            |&id| Some(format!("{}{}:{CONTROLLER_PORT}", prefix(id), self.host(machine_of(id)?)));
+        (key, self.voters.iter().filter_map(voter).collect::<Vec<_>>().join(","))
+    }
+
     /// Returns the roles and addresses of the node with id `node`, running on `machine`.
     pub(crate) fn settings(&self, node: HostId, machine: HostId) -> Vec<(&'static str, String)> {
         let roles = Roles { broker: self.is_broker(node), controller: self.is_controller(node) };
@@ -164,11 +181,6 @@ impl Topology {
             let roles = Roles { controller: false, ..roles };
             return vec![("listeners", self.listeners(machine, roles))];
         }
-        let (key, prefix): (_, fn(HostId) -> String) = match self.discovers_voters {
-            true => ("controller.quorum.bootstrap.servers", |_| String::new()),
-            false => ("controller.quorum.voters", |id| format!("{id}@")),
-        };
-        let voter = |&id| format!("{}{}:{CONTROLLER_PORT}", prefix(id), self.host(id));
         let mut settings = vec![
             ("node.id", node.to_string()),
             ("controller.listener.names", "C".to_owned()),
@@ -176,10 +188,7 @@ impl Topology {
         ];
         settings.extend(match self.has_zookeeper {
             true => zookeeper::broker_settings(),
-            false => [
-                ("process.roles", roles.to_string()),
-                (key, self.voters.iter().map(voter).collect::<Vec<_>>().join(",")),
-            ],
+            false => [("process.roles", roles.to_string()), self.voter_list(Some)],
         });
         if self.has_metadata_dir {
             settings.push(("metadata.log.dir", METADATA_DIR.to_owned()));

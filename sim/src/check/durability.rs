@@ -16,7 +16,7 @@ const CHECKED_BATCHES: usize = 16;
 /// Checks that the record which was just acknowledged at `offset` of the plain topic, and those
 /// before it, would survive a power loss of all machines.
 pub(crate) fn check_acknowledged(env: &Environment, index: i32, offset: i64) {
-    let is_sampled = env.config.inspects_acknowledgements && offset % SAMPLE_INTERVAL == 0;
+    let is_sampled = env.config.is_swarm && offset % SAMPLE_INTERVAL == 0;
     if !is_sampled || !env.losses.borrow().has_synced_copies() {
         return;
     }

@@ -26,7 +26,7 @@ use crate::topics::{TOPIC, all_partitions};
 use crate::topology::Roles;
 
 /// What an election or impaired links may add to a failover.
-const MARGIN: Duration = Duration::from_secs(4);
+pub(crate) const MARGIN: Duration = Duration::from_secs(4);
 
 /// Injects `outage`, if the quorum can spare a broker that suits it, and ends it again.
 ///
@@ -74,7 +74,7 @@ fn pick_victim(cluster: &Cluster, outage: Outage) -> Option<HostId> {
 }
 
 /// The leader of the quorum and its epoch, if a broker can tell.
-async fn active_controller(cluster: &Cluster) -> Result<Option<(HostId, i32)>, String> {
+pub(crate) async fn active_controller(cluster: &Cluster) -> Result<Option<(HostId, i32)>, String> {
     let Ok(response) = cluster.admin()?.describe_quorum().await else { return Ok(None) };
     let quorum = response.topics.iter().flat_map(|topic| &topic.partitions).next();
     Ok(quorum.and_then(|it| Some((machine_of(BrokerId(it.leader_id.0))?, it.leader_epoch))))

@@ -202,6 +202,7 @@ impl Losses {
         env: &Environment,
     ) {
         let (observer, mut is_hit) = (env.observer.borrow(), false);
+        env.has_lost_log_starts.update(|it| it || loss == Loss::Files);
         env.ledger.borrow_mut().transactions.on_fault(loss == Loss::Files);
         let replayed = observer.disks[&node].replayed();
         for (partition, batches, pending) in before.0 {

@@ -13,6 +13,7 @@
 //! | `durability` | what a power loss would leave after an acknowledgement or a truncation |
 //! | `losses` | which records a destructive fault excuses |
 //! | `observer` | the metadata, while the run goes on |
+//! | `brokers` | that a leader has a log, and that a broker with a lease keeps its place |
 //! | `panics` | the assertions and state validators of brokers and clients |
 //! | `progress` | the ISR, while the clients run |
 //! | `failover` | that a leader which cannot serve is replaced in time |
@@ -24,6 +25,7 @@
 
 pub(crate) mod admin;
 pub(crate) mod availability;
+mod brokers;
 pub(crate) mod compaction;
 pub(crate) mod durability;
 pub(crate) mod epochs;

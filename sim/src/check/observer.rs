@@ -9,6 +9,7 @@ use ottla_broker::node::Node;
 use ottla_metadata::{MetadataImage, PartitionImage};
 use ottla_wire::base::{BrokerId, LeaderEpoch, TopicId, TopicPartition};
 
+use super::brokers::Brokers;
 use super::history::History;
 use crate::disk::SimDisk;
 use crate::environment::Environment;
@@ -222,6 +223,8 @@ pub(crate) async fn watch(env: &Environment) -> Result<Infallible, String> {
         return std::future::pending().await;
     }
     let mut checked: Arc<MetadataImage> = Arc::default();
+    // these checks need to know from the plan which faults linger, as only the swarm's does
+    let mut brokers = env.config.is_swarm.then(|| Brokers::new(env));
     loop {
         tokio::time::sleep(SAMPLE_INTERVAL).await;
         let mut observer = env.observer.borrow_mut();
@@ -234,6 +237,9 @@ pub(crate) async fn watch(env: &Environment) -> Result<Infallible, String> {
             }
             observer.check_partitions(&env.topology)?;
             observer.check_complete_replicas(&mut env.history.borrow_mut());
+        }
+        if let Some(brokers) = &mut brokers {
+            brokers.check(env, &observer, &previous)?;
         }
         super::durability::check_truncations(&observer)?;
         env.losses.borrow_mut().review(&observer, env);

@@ -24,11 +24,11 @@ pub(crate) async fn demand(cluster: &Cluster, plan: &[Event]) -> Result<(), Stri
     await_full_isr(cluster, if lingers { AFTERMATH } else { Duration::ZERO }).await
 }
 
-pub(super) fn session(cluster: &Cluster) -> Duration {
+pub(crate) fn session(cluster: &Cluster) -> Duration {
     Duration::from_millis(cluster.env.config.variation.session_ms)
 }
 
-pub(super) async fn await_full_isr(cluster: &Cluster, extra: Duration) -> Result<(), String> {
+pub(crate) async fn await_full_isr(cluster: &Cluster, extra: Duration) -> Result<(), String> {
     let partitions = all_partitions(&cluster.env.config);
     let is_full = |image: &MetadataImage| {
         for partition in &partitions {

@@ -97,6 +97,26 @@ impl Replica {
     }
 }
 
+/// Checks that all replicas of a compacted partition have the same latest value for each key.
+///
+/// # Errors
+/// The first key that differs.
+pub(crate) fn compare_keys(env: &Environment, partition: &TopicPartition) -> Result<(), String> {
+    let latest = |replica: Replica| {
+        let records = replica.committed.into_iter();
+        (replica.node, records.map(|it| (it.key, it.value)).collect::<BTreeMap<_, _>>())
+    };
+    let replicas: Vec<_> = Replica::all(env, partition).into_iter().map(latest).collect();
+    for [(one, own), (other, others)] in replicas.array_windows() {
+        if let Some(key) =
+            own.keys().chain(others.keys()).find(|it| own.get(*it) != others.get(*it))
+        {
+            return Err(format!("{partition}: replicas {one} and {other} differ in key {key:?}"));
+        }
+    }
+    Ok(())
+}
+
 /// Checks that no replica has an open transaction or a wrong transaction index, and enters the
 /// replicas of the ledger's partitions in the ledger.
 pub(crate) fn scan_all(env: &Environment) {

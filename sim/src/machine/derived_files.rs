@@ -44,6 +44,9 @@ impl Machine {
                     let what = damage(&self.disk, &path, entry_size, &mut rng)?;
                     self.env.log(format!("{what} {} on node {}", path.display(), self.host_id));
                     self.env.has_lost_snapshots.update(|it| it || suffix == ".snapshot");
+                    // a start offset counts only for the topic id that is recorded beside it
+                    let has_starts = suffix.contains("log-start") || suffix == "ottla.topic-ids";
+                    self.env.has_lost_log_starts.update(|it| it || has_starts);
                 }
             }
         }

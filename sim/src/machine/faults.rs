@@ -98,12 +98,10 @@ impl Machine {
                 Ok(())
             }
             Fault::BrokenDisk => {
-                self.disk.set_broken(pick(self.dirs.iter().copied()));
-                self.net.set_broken_disk(true);
+                self.set_broken_dir(pick(self.dirs.iter().copied()));
                 tokio::time::sleep(FAULT_DURATION).await;
                 self.stop_or_crash().await;
-                self.disk.set_broken(None);
-                self.net.set_broken_disk(false);
+                self.set_broken_dir(None);
                 self.start().await
             }
             Fault::Rot => self.corrupt_segment().await.map_err(|error| error.to_string())?,
@@ -142,6 +140,12 @@ impl Machine {
         }
     }
 
+    /// Makes the disk of the log directory `name` fail, or repairs it with `None`.
+    pub(crate) fn set_broken_dir(&self, name: Option<&str>) {
+        self.disk.set_broken(name);
+        self.net.set_broken_disk(name.is_some());
+    }
+
     /// Slows the disk down. It recovers in the background, so that other faults can overlap.
     fn slow_down(&self, times: u32, duration: Duration) {
         self.env.world.slow_work(&self.clock, times);
@@ -163,6 +167,10 @@ impl Machine {
     /// Makes one running actor each of a few kinds panic, at its next message or a moment later.
     async fn panic_actors(&self) {
         let Some(broker) = &self.broker else { return };
+        // a paused actor would panic only after the connections are watched again
+        if let Some(end) = self.resumes_at.get().filter(|end| *end > Instant::now()) {
+            tokio::time::sleep_until(end).await;
+        }
         let mut actors = broker.node().supervisor.activities();
         let has_hung = self.net.is_marked_down();
         // the requests of a connection that panics get no response

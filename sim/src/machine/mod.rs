@@ -7,6 +7,7 @@ mod faults;
 mod outages;
 mod restore;
 
+use std::cell::Cell;
 use std::io;
 use std::path::Path;
 use std::rc::Rc;
@@ -27,6 +28,7 @@ use crate::check::losses::{Contents, Loss};
 use crate::disk::{ROOT, SimDisk};
 use crate::environment::Environment;
 use crate::net::{HostId, Socket};
+use crate::swarm::resources;
 use crate::topology::CLIENT_PORT;
 
 /// The number of failed start attempts after which the run fails.
@@ -69,6 +71,8 @@ pub(crate) struct Machine {
     pub(crate) may_be_refused: bool,
     /// The settings that apply to the next start only.
     overrides: Vec<(&'static str, String)>,
+    /// When the last pause ends.
+    resumes_at: Cell<Option<Instant>>,
 }
 
 impl Machine {
@@ -77,6 +81,7 @@ impl Machine {
         let mut settings = env.config.settings(env.topology.brokers);
         settings.extend(env.topology.settings(node_id, host_id));
         settings.extend(env.topology.team_settings());
+        settings.extend(resources::memory_settings(env, node_id));
         match env.config.balances {
             true => settings.extend(crate::balancer::settings(env.seed, node_id)),
             false => settings.push(("ottla.balancer.mode", "off".to_owned())),
@@ -98,6 +103,7 @@ impl Machine {
             fatal_error: watch::Sender::new(None),
             may_be_refused: false,
             overrides: Vec::new(),
+            resumes_at: Cell::default(),
         }
     }
 
@@ -172,10 +178,12 @@ impl Machine {
         }
         // a real broker binds first, so the voters' probes find an observer that has registered
         let topology = &self.env.topology;
-        if topology.is_broker(self.host_id) && !topology.is_controller(self.host_id) {
+        let is_plain = self.overrides.iter().any(|it| it.0 == "process.roles" && it.1 == "broker");
+        if is_plain || topology.is_broker(self.host_id) && !topology.is_controller(self.host_id) {
             self.net.bind(CLIENT_PORT);
         }
-        let disk = Arc::new(self.disk.clone());
+        let shift = resources::threshold_shift(&self.env, self.host_id);
+        let disk = Arc::new(self.disk.with_threshold_shift(shift));
         let options = StartOptions {
             in_process_only: false,
             on_current_arbiter: true,
@@ -270,6 +278,7 @@ impl Machine {
 
     /// Pauses the machine without notifying it.
     pub(crate) fn pause(&self, duration: Duration) {
+        self.resumes_at.set(Some(Instant::now() + duration));
         self.env.world.pause(&self.clock, duration);
     }
 

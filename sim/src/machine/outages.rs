@@ -1,4 +1,4 @@
-//! The steps of the outages that `check::failover` times.
+//! The steps of the outages that `check::failover` times, and of the operator's incidents.
 
 use std::rc::Rc;
 use std::time::Duration;
@@ -8,6 +8,7 @@ use ottla_runtime::random;
 
 use super::faults::HANG_SLOWDOWN;
 use super::{Machine, Shutdown};
+use crate::net::HostId;
 use crate::topology::{CONTROLLER_PORT, Roles};
 
 impl Machine {
@@ -59,6 +60,17 @@ impl Machine {
         try_join(self.boot(), end).await?;
         self.allow_for_hang(Duration::ZERO);
         Ok(())
+    }
+
+    /// Gives the stopped broker another log directory.
+    pub(crate) fn add_dir(&mut self, name: &'static str) {
+        self.dirs.push(name);
+    }
+
+    /// Gives the node another [list of voters](crate::topology::Topology::voter_list) for its next
+    /// start.
+    pub(crate) fn override_voters(&mut self, machine_of: impl Fn(HostId) -> Option<HostId>) {
+        self.overrides.push(self.env.topology.voter_list(machine_of));
     }
 
     /// Gives the node other roles for its next start.

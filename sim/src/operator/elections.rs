@@ -5,25 +5,17 @@
 use std::time::Duration;
 
 use futures_util::future::{join, try_join};
-use kafka_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
-use kafka_protocol::messages::produce_request::{PartitionProduceData, TopicProduceData};
-use kafka_protocol::messages::{FetchRequest, ProduceRequest};
-use kafka_protocol::protocol::{Request, StrBytes};
-use ottla_client::Connection;
-use ottla_runtime::now;
 use ottla_wire::base::{BrokerId, TopicPartition};
-use ottla_wire::record::{BatchBuilder, Compression};
 use tokio::time::{Instant, sleep, timeout};
 
 use super::outages::{shut_down, start};
+use super::requests::{VERSION, fetch_request, produce_request};
 use super::{Done, Operator};
 use crate::check::history::RecordId;
 use crate::cluster::Held;
 use crate::machine::Shutdown;
-use crate::names::address;
-use crate::net::{CLIENTS, HostId};
+use crate::net::HostId;
 use crate::topics::{TOPIC, partitions};
-use crate::topology::CLIENT_PORT;
 
 /// How long a follower does not hear its leader: too short for either to be fenced.
 const CUT: Duration = Duration::from_millis(300);
@@ -98,16 +90,9 @@ impl Operator<'_> {
     /// Writes the only record of a new producer with `acks=1`.
     async fn append(&mut self, broker: HostId, partition: &TopicPartition) -> Option<Written> {
         let id = RecordId { producer: self.rng.u32(1_000..1 << 30), number: 1 };
-        let mut batch = BatchBuilder::new();
-        batch.push(now().wall_ms, None, Some(&id.value()), &[]);
-        let data = PartitionProduceData::default()
-            .with_index(partition.partition)
-            .with_records(Some(batch.finish(Compression::None).to_bytes()));
-        let topic = TopicProduceData::default()
-            .with_name(StrBytes::from(TOPIC).into())
-            .with_partition_data(vec![data]);
-        let request = ProduceRequest::default().with_acks(1).with_topic_data(vec![topic]);
-        let response = self.call(broker, &request.with_timeout_ms(1_000)).await?;
+        let request = produce_request(partition, None, &id.value()).with_acks(1);
+        let response =
+            self.call(broker, VERSION, &request.with_timeout_ms(1_000), STEP_TIMEOUT).await?;
         let result = response.responses.first()?.partition_responses.first()?;
         (result.error_code == 0).then_some(Written { id, offset: result.base_offset })
     }
@@ -115,17 +100,10 @@ impl Operator<'_> {
     /// Waits until `broker` gives a consumer any record at the offset of `written`. If it is that
     /// one, it must never be lost.
     async fn await_commit(&self, broker: HostId, partition: &TopicPartition, written: &Written) {
-        let wanted = FetchPartition::default()
-            .with_partition(partition.partition)
-            .with_fetch_offset(written.offset)
-            .with_partition_max_bytes(1);
-        let topic = FetchTopic::default()
-            .with_topic(StrBytes::from(TOPIC).into())
-            .with_partitions(vec![wanted]);
-        let request = FetchRequest::default().with_min_bytes(1).with_max_wait_ms(500);
-        let (request, value) = (request.with_topics(vec![topic]), written.id.value());
+        let (request, value) = (fetch_request(partition, written.offset, 1), written.id.value());
         loop {
-            let topics = self.call(broker, &request).await.into_iter().flat_map(|it| it.responses);
+            let response = self.call(broker, VERSION, &request, STEP_TIMEOUT).await;
+            let topics = response.into_iter().flat_map(|it| it.responses);
             let records = topics.flat_map(|it| it.partitions).find_map(|it| it.records);
             if let Some(records) = records.filter(|records| !records.is_empty()) {
                 if records.windows(value.len()).any(|bytes| bytes == value) {
@@ -137,13 +115,5 @@ impl Operator<'_> {
             }
             sleep(PAUSE).await;
         }
-    }
-
-    async fn call<R: Request>(&self, broker: HostId, request: &R) -> Option<R::Response> {
-        /// A version of both Produce and Fetch that names topics.
-        const VERSION: i16 = 9;
-        let (net, host) = (self.env.net.at(CLIENTS), address(broker));
-        let connection = Connection::connect(&net, &host, CLIENT_PORT, "operator", STEP_TIMEOUT);
-        connection.await.ok()?.call(VERSION, request, STEP_TIMEOUT).await.ok()
     }
 }

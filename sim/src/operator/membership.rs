@@ -73,7 +73,11 @@ impl Operator<'_> {
     }
 
     /// Like [`Self::change_voter`], with retries.
-    async fn insist_on_voter(&mut self, node: HostId, is_voter: bool) -> Result<bool, String> {
+    pub(super) async fn insist_on_voter(
+        &mut self,
+        node: HostId,
+        is_voter: bool,
+    ) -> Result<bool, String> {
         for _ in 0..ATTEMPTS {
             if self.change_voter(node, is_voter).await? {
                 return Ok(true);
@@ -196,7 +200,8 @@ impl Operator<'_> {
 
     /// Starts a second process with a node's id and empty disks on another machine. It must be
     /// refused while the first responds. If the first is paused, the second may replace it until
-    /// the operator notices the mistake.
+    /// the operator notices the mistake. Whatever other faults do, `check::brokers` forbids that
+    /// while the first keeps its lease.
     pub(super) async fn start_duplicate(&mut self) -> Done {
         let _turn = self.cluster.quorum_change.lock().await;
         let node = self.one_of(&self.cluster.members());

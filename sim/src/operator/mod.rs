@@ -14,13 +14,17 @@
 //! | `disks` | backups, restores and wiped directories |
 //! | `damage` | flipped bits, bad sectors and lost segments on a minority of replicas |
 //! | `elections` | leaders that die in quick succession |
+//! | `incidents` | faults that last and long work, after all other faults |
+//! | `requests` | single requests to one broker, which the others use |
 
 mod damage;
 mod disks;
 mod elections;
+mod incidents;
 mod membership;
 mod outages;
 mod reassignments;
+mod requests;
 mod settings;
 mod topics;
 

@@ -8,9 +8,13 @@
 //! | this one | the nodes, the features, the workloads and the kinds of fault |
 //! | `schedule` | when and where those faults occur |
 //! | `outage` | how a broker stops serving after those faults |
+//! | `incident` | a fault that lasts, or long work, in runs without an outage |
+//! | `resources` | each node's memory budget and byte thresholds, and evicted pages |
 //! | `variation` | the settings, and how they are spelled |
 
+pub(crate) mod incident;
 pub(crate) mod outage;
+pub(crate) mod resources;
 pub(crate) mod schedule;
 pub(crate) mod variation;
 

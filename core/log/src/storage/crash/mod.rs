@@ -180,6 +180,12 @@ impl CrashDisk {
         copy
     }
 
+    /// Makes each file count as uncached until it is next read or written.
+    pub fn evict_pages(&self) {
+        let mut state = self.state.lock();
+        state.uncached = state.tree.inodes();
+    }
+
     /// Makes everything durable, as the kernel does by itself in time.
     pub fn write_back(&self) {
         self.state.lock().tree.write_back();
