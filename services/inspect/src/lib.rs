@@ -32,6 +32,7 @@ pub mod spelled;
 pub mod state;
 pub mod status;
 pub mod transactions;
+pub mod trim;
 pub mod uncommitted;
 pub mod users;
 pub mod views;

@@ -5,12 +5,12 @@ use std::io::Write;
 use std::pin::pin;
 use std::time::Duration;
 
-use kafka_protocol::error::ResponseError;
+use ottla_client::Admin;
 use ottla_client::admin::{OffsetSpec, ResourceKind};
-use ottla_client::{Admin, ClientError};
 use ottla_config::spelling::time_ms;
 use ottla_inspect::Error;
 use ottla_inspect::space::{FREES_NOTHING, TrimSpace};
+use ottla_inspect::trim::{delete_records, policy_refusal};
 use ottla_inspect::uncommitted::UncommittedTails;
 use ottla_inspect::waiting_jobs::{self, WAITING_JOBS};
 use ottla_wire::base::{Offset, TopicPartition};
@@ -98,7 +98,7 @@ fn run(given: &ParsedArgs, out: &mut Out) -> Result<(), Stop> {
             }
             delete(&admin, topic, &before).await?;
         } else if count > 0 && forbids_deletion(&admin, topic).await {
-            return Err(policy_refusal(topic));
+            return Err(Stop::error(policy_refusal(topic)));
         }
         let freed = space.as_ref().map(TrimSpace::freed_bytes);
         if output != Output::Table {
@@ -149,52 +149,17 @@ async fn forbids_deletion(admin: &Admin, topic: &str) -> bool {
     policy.is_some_and(|it| !it.contains("delete"))
 }
 
-fn policy_refusal(topic: &str) -> Stop {
-    Stop::error(format!(
-        "{topic} was not trimmed: its cleanup.policy does not include delete. A compacted topic \
-         keeps the last record of each key, until a null value deletes it"
-    ))
-}
-
 async fn delete(
     admin: &Admin,
     topic: &str,
     before: &BTreeMap<TopicPartition, Offset>,
 ) -> Result<(), Stop> {
-    let mut deleting = pin!(admin.delete_records_of(before));
-    let results = if let Ok(results) = tokio::time::timeout(PATIENCE, &mut deleting).await {
-        results
-    } else {
-        eprintln!("Waiting for every replica that may be elected to confirm the trim.");
-        deleting.await
-    };
-    let mut late = Vec::new();
-    for (at, result) in results? {
-        match result {
-            Ok(_) => {}
-            Err(ClientError::Refused(ResponseError::PolicyViolation)) => {
-                return Err(policy_refusal(topic));
-            }
-            Err(ClientError::TimedOut | ClientError::Refused(ResponseError::RequestTimedOut)) => {
-                late.push(at);
-            }
-            Err(error) => return Err(Stop::error(format!("{at}: {error}"))),
-        }
+    let mut deleting = pin!(delete_records(admin, topic, before));
+    if let Ok(result) = tokio::time::timeout(PATIENCE, &mut deleting).await {
+        return Ok(result?);
     }
-    let Some(first) = late.first() else { return Ok(()) };
-    // A timeout does not tell whether the leader has acted.
-    let starts = kit::offsets(admin, &late, OffsetSpec::Earliest).await?;
-    let is_kept = |at: &&TopicPartition| starts.get(*at) < before.get(*at).map(|it| &it.0);
-    if let Some(at) = late.iter().find(is_kept) {
-        return Err(Stop::error(format!("{at} was not trimmed: the request timed out")));
-    }
-    Err(Stop::error(format!(
-        "{topic} was trimmed on its leaders, which frees their space, but the trim is unconfirmed \
-         in {}, such as {first}. A replica that may be elected is down or does not fetch; `ottla \
-         doctor` names it. It applies the trim when it follows again. If it becomes the leader \
-         first, the records return",
-        counted(late.len(), "partition")
-    )))
+    eprintln!("Waiting for every replica that may be elected to confirm the trim.");
+    Ok(deleting.await?)
 }
 
 async fn plan(

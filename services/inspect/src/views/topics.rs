@@ -21,6 +21,7 @@ use super::{Int64, Viewer, name_of, optional};
 use crate::Error;
 use crate::lag::{offsets, stable_offsets};
 use crate::space::check_trim;
+use crate::trim::delete_records;
 
 /// A longer list has no cleanup policies. For each topic, a broker resolves all settings and
 /// reserves memory for them, however few are requested.
@@ -91,8 +92,7 @@ impl Viewer {
         let all: BTreeMap<_, _> =
             partitions_of(&self.metadata(name).await?).map(|at| (at, Offset(-1))).collect();
         check_trim(&self.admin, &all, ignored).await?;
-        let deleted = self.admin.delete_records_of(&all).await?;
-        Ok(deleted.into_values().try_for_each(|result| result.map(drop))?)
+        delete_records(&self.admin, name, &all).await
     }
 
     pub(super) async fn metadata(&self, name: &str) -> Result<MetadataResponseTopic, Error> {
