@@ -207,6 +207,7 @@ fn log_config(topic: &TopicConfig, fsync: bool) -> LogConfig {
         delete: topic.cleanup_policy.delete,
         compact: topic.cleanup_policy.compact,
         replicated: false,
+        may_roll_back: false,
         delete_retention_ms: topic.delete_retention_ms,
         min_compaction_lag_ms: topic.min_compaction_lag_ms,
         max_compaction_lag_ms: topic.max_compaction_lag_ms,

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use ottla_config::{Settings, TieringConfig, topic_config};
 use ottla_log::partition::{Leadership, Writers};
-use ottla_metadata::{ImageDelta, MetadataImage, ResourceType, TopicImage};
+use ottla_metadata::{ImageDelta, MetadataImage, MetadataLevel, ResourceType, TopicImage};
 use ottla_wire::base::{BrokerId, TopicName, TopicPartition};
 use uuid::Uuid;
 
@@ -113,10 +113,11 @@ impl Planner<'_> {
         plan
     }
 
-    /// The topics whose effective settings may have changed: all, if a broker's settings did.
+    /// The topics whose effective settings may have changed: all, if a broker's settings or the
+    /// metadata level did.
     fn reconfigured(&self, delta: &ImageDelta) -> BTreeSet<TopicName> {
         let changed = &delta.changed_configs;
-        if changed.iter().any(|resource| resource.kind == ResourceType::Broker) {
+        if delta.features_changed || changed.iter().any(|it| it.kind == ResourceType::Broker) {
             return self
                 .image
                 .topics_on(self.broker)
@@ -187,6 +188,9 @@ impl Planner<'_> {
         }
         if let Some(restored_ms) = self.image.restored_ms(topic.id, self.broker) {
             Arc::make_mut(&mut spec.log).restored_ms = Some(restored_ms);
+        }
+        if self.image.metadata_level() <= MetadataLevel::FLOOR {
+            Arc::make_mut(&mut spec.log).may_roll_back = true;
         }
         spec.rules.mirrored_end = self.image.mirrored_end(topic.id, index);
         if self.image.is_merging(topic.id, index)

@@ -44,6 +44,8 @@ pub struct LogConfig {
     pub compact: bool,
     /// Whether the partition has other replicas, from which damage can be repaired.
     pub replicated: bool,
+    /// Whether the cluster can still go back to 0.4.0, which must then be able to read the files.
+    pub may_roll_back: bool,
     /// `delete.retention.ms`: how long a tombstone stays after the cleaner has first seen it.
     pub delete_retention_ms: i64,
     /// `min.compaction.lag.ms`: the age below which records are not compacted.
@@ -94,6 +96,7 @@ impl Default for LogConfig {
             delete: true,
             compact: false,
             replicated: false,
+            may_roll_back: false,
             delete_retention_ms: 86_400_000,
             min_compaction_lag_ms: 0,
             max_compaction_lag_ms: i64::MAX,

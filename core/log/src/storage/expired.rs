@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! 1 4711 1234567890 5000 3735928559     version, end and digest of an `Expired`, cleaned end, CRC
-//! 0 4711 1234567890                     as written by 0.4.0 and earlier
+//! 0 4711 1234567890                     without a cleaned end; 0.4.0 reads only this
 //! ```
 
 use std::path::Path;
@@ -11,7 +11,7 @@ use ottla_wire::base::Offset;
 use ottla_wire::record::crc32c;
 
 use super::dir::{read_text, write_atomically};
-use super::{Disk, StorageError};
+use super::{Disk, LogConfig, StorageError};
 pub use crate::partition::Expired;
 
 pub(super) const FILE: &str = "ottla.expired";
@@ -49,13 +49,23 @@ impl Removals {
         (cleaned_end.is_none() || this.file_content() == text).then_some(this)
     }
 
+    /// What the file of a log with `config` may say. A release that cannot read it would bring
+    /// deleted keys back, which is worse than to rely on the cleaner's checkpoint for a while.
+    pub(super) fn storable(self, config: &LogConfig) -> Self {
+        if config.may_roll_back { Self { cleaned_end: Offset::ZERO, ..self } } else { self }
+    }
+
     /// Replaces the file in a partition's directory. Blocks on fsync.
     pub(super) fn write(self, disk: &dyn Disk, dir: &Path) -> Result<(), StorageError> {
         write_atomically(disk, &dir.join(FILE), self.file_content().as_bytes())
     }
 
     pub(super) fn file_content(self) -> String {
-        let fields = format!("1 {} {} {}", self.expired.end, self.expired.digest, self.cleaned_end);
+        let Expired { end, digest } = self.expired;
+        if self.cleaned_end == Offset::ZERO {
+            return format!("0 {end} {digest}\n");
+        }
+        let fields = format!("1 {end} {digest} {}", self.cleaned_end);
         format!("{fields} {}\n", crc32c(fields.as_bytes()))
     }
 }
@@ -73,5 +83,13 @@ mod tests {
         let text = removals.file_content();
         assert_eq!(Removals::parse(&text), Some(removals));
         assert_eq!(Removals::parse(&text.replacen(" 12 ", " 92 ", 1)), None);
+    }
+
+    #[test]
+    fn the_previous_release_can_read_the_file_while_the_cluster_may_go_back() {
+        let expired = Expired { end: Offset(7), digest: 99 };
+        let config = LogConfig { may_roll_back: true, ..LogConfig::default() };
+        let removals = Removals { expired, cleaned_end: Offset(12) }.storable(&config);
+        assert_eq!(removals.file_content(), "0 7 99\n");
     }
 }

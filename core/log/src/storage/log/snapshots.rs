@@ -110,7 +110,7 @@ impl Log {
     /// Durably replaces the record of what compaction has removed.
     pub(crate) fn write_removals(&self, removals: Removals) -> Result<(), StorageError> {
         self.env.health.check()?;
-        self.poison(removals.write(&*self.env.disk, &self.dir))
+        self.poison(removals.storable(&self.config).write(&*self.env.disk, &self.dir))
     }
 
     /// Replaces a small file whose loss is safe, and leaves its sync to the next flush. A transient

@@ -130,7 +130,7 @@ impl PartitionLog {
             return Ok(());
         }
         self.changed = true;
-        self.log.write_hint(FILE, &self.removals().file_content())
+        self.log.write_hint(FILE, &self.removals().storable(self.log.config()).file_content())
     }
 
     /// Takes over what `original`, of which this log is a copy, knows about its gaps.

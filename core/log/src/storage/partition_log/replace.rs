@@ -75,7 +75,7 @@ impl PartitionLog {
         let removals = Removals { expired, cleaned_end };
         self.are_removals_stored &= removals == self.removals();
         (self.expired, self.cleaned_end) = (expired, cleaned_end);
-        job.removals = (!self.are_removals_stored).then_some(removals);
+        job.removals = (!self.are_removals_stored).then_some(removals.storable(self.log.config()));
         Ok(job)
     }
 
