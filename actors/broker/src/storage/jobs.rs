@@ -98,7 +98,11 @@ impl Jobs {
     pub(super) fn push(&mut self, job: Job, me: &Arc<Addr<StorageActor>>, dir: &Arc<StorageDir>) {
         let unclaimed = self.unclaimed.clone();
         let lane = self.lane(job.lane());
-        lane.queue.push_back(job);
+        if job.goes_first() {
+            lane.queue.push_front(job);
+        } else {
+            lane.queue.push_back(job);
+        }
         lane.start(me, dir, &unclaimed);
     }
 
@@ -201,6 +205,12 @@ impl Lane {
 }
 
 impl Job {
+    /// Whether the job passes those that wait. A follower would time out behind the long reads of
+    /// many consumers, and a read that is only left to verify holds its buffer.
+    fn goes_first(&self) -> bool {
+        matches!(self, Self::Prefetch(range, read) if read.plan.is_follower || range.is_loaded())
+    }
+
     fn lane(&self) -> LaneName {
         match self {
             Self::Open(_) => LaneName::Open,

@@ -210,6 +210,12 @@ impl ColdRange {
         Ok(())
     }
 
+    /// Whether [`Self::warm`] only has to verify what it has loaded earlier.
+    #[must_use]
+    pub fn is_loaded(&self) -> bool {
+        self.verification.is_some()
+    }
+
     /// Whether the range has records, and the log's thread is also serving appends.
     #[must_use]
     pub fn is_beside_appends(&self) -> bool {
