@@ -118,3 +118,23 @@ fn a_removed_controller_stays_an_observer_until_it_is_added() {
     wait_for_line("Added", || command_output(&add, &bootstrap));
     wait_for_line("2 followers", || followers(&bootstrap));
 }
+
+#[test]
+fn a_new_id_at_the_address_of_a_voter_votes_only_after_that_is_removed() {
+    const VOTERS: &str = "controller.quorum.voters";
+    let mut cluster = OttlaCluster::start(3, &OttlaOptions::default());
+    let bootstrap = cluster.node(1).bootstrap();
+    cluster.node(3).kill();
+    let dir = tempfile::tempdir().expect("a directory");
+    let options = cluster.node(3).options().clone().data_dir(dir.path().join("data"));
+    let voters = options.get(VOTERS).expect("voters").replace(",3@", ",4@");
+    let _replacement = options.set("node.id", 4).set(VOTERS, voters).spawn(dir.path());
+    wait_for_line("another voter has its address", || {
+        cluster.node(1).log() + &cluster.node(2).log()
+    });
+    assert_eq!(followers(&bootstrap), "2 followers");
+    wait_for_line("Removed", || {
+        command_output("metadata-quorum remove-controller -i 3", &bootstrap)
+    });
+    wait_for_line("voters=[1, 2, 4]", || cluster.node(1).log() + &cluster.node(2).log());
+}

@@ -13,6 +13,7 @@ use ottla_cluster::bootstrap::Candidacy;
 use ottla_cluster::liveness::{Applicant, Refusal};
 use ottla_quorum::{BoxFuture, Consensus, RaftConsensus};
 use ottla_runtime::{monotonic_ms, tell_to};
+use ottla_wire::base::BrokerId;
 use tokio::sync::oneshot;
 
 use super::directory::Directory;
@@ -182,6 +183,29 @@ impl Inbound {
         }
     }
 
+    /// Whether controller `id` has an address, and no other voter has the same. Two such voters
+    /// could never run together, so the second would only raise the majority that is needed.
+    fn has_own_address(&self, consensus: &RaftConsensus, id: BrokerId) -> bool {
+        // A controller that is not listed cannot be tested before it has registered its address.
+        let Some(address) = self.directory.address_of(id) else { return false };
+        let mut others = consensus.members().voters().into_iter().filter(|it| *it != id);
+        let Some(voter) =
+            others.find(|it| self.directory.address_of(*it).as_ref() == Some(&address))
+        else {
+            return true;
+        };
+        if self.waiting_log.allows(monotonic_ms()) {
+            tracing::warn!(
+                node = %id,
+                %voter,
+                %address,
+                "a controller does not become a voter while another voter has its address: start \
+                 it with that voter's node.id and empty log directories, or remove that voter"
+            );
+        }
+        false
+    }
+
     /// Gives an observer its next message, or redirects it to the quorum leader.
     fn serve_observer(
         &self,
@@ -215,8 +239,7 @@ impl Inbound {
             self.sessions.end(id);
             return now(EnvelopeResponse::default());
         }
-        // A controller that is not listed cannot be tested before it has registered its address.
-        let promote = poll.intent == PollIntent::Vote && self.directory.address_of(id).is_some();
+        let promote = poll.intent == PollIntent::Vote && self.has_own_address(consensus, id);
         consensus.members().admit(id, promote);
         let connection = connection.id;
         Box::pin(async move {
