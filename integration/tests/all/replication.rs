@@ -295,9 +295,17 @@ fn a_full_leader_with_uncommitted_records_can_be_trimmed() {
     wait_for_line("Would delete 8 records", || said("trim t --before 0s --dry-run"));
     assert!(run(&mut cluster, "trim t --before 1d").starts_with("Deleted 0 records"));
     // The leader deletes the records, but node 3 is still eligible to lead.
-    let unconfirmed = said("trim t --offset 2");
-    assert!(unconfirmed.contains("t was trimmed on its leaders"), "{unconfirmed}");
-    assert!(unconfirmed.contains("the records return"), "{unconfirmed}");
+    let assert_unconfirmed = || {
+        let output = said("trim t --offset 2");
+        assert!(output.contains("t was trimmed on its leaders"), "{output}");
+        assert!(output.contains("the records return"), "{output}");
+    };
+    std::thread::scope(|threads| {
+        threads.spawn(assert_unconfirmed);
+        wait_for_line("Would delete 6 records", || said("trim t --before 0s --dry-run"));
+        // A repeated trim has nothing left to delete, but is no more confirmed.
+        assert_unconfirmed();
+    });
     assert_eq!(list_offset(cluster.node(1), EARLIEST).map(|it| it.offset), Some(2));
 
     disk.fill();

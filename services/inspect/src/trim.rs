@@ -33,7 +33,9 @@ pub async fn delete_records(
             Err(error) => return Err(Error::reworded(&error, format!("{at}: {error}"))),
         }
     }
-    let Some(first) = late.first() else { return Ok(()) };
+    if late.is_empty() {
+        return Ok(());
+    }
     // A timeout does not tell whether the leader has acted.
     let starts = offsets(admin, late.iter(), OffsetSpec::Earliest).await?;
     let ends = offsets(admin, late.iter(), OffsetSpec::Latest).await?;
@@ -46,9 +48,9 @@ pub async fn delete_records(
     }
     Err(Error::Unavailable(format!(
         "{topic} was trimmed on its leaders, which frees their space, but the trim is unconfirmed \
-         in {}, such as {first}. A replica that may be elected is down or does not fetch; `ottla \
-         doctor` names it. It applies the trim when it follows again. If it becomes the leader \
-         first, the records return",
+         in up to {}. A replica that may be elected is down or does not fetch; `ottla doctor` \
+         names it. It applies the trim when it follows again. If it becomes the leader first, the \
+         records return",
         counted(late.len(), "partition")
     )))
 }

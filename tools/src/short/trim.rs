@@ -96,7 +96,10 @@ fn run(given: &ParsedArgs, out: &mut Out) -> Result<(), Stop> {
             if count > 0 {
                 given.confirm(&format!("Delete {what}"))?;
             }
-            delete(&admin, topic, &before).await?;
+            // An earlier trim may be unconfirmed, so a start that stays is sent too.
+            let starts = plan.iter().filter(|(_, (_, to))| *to > 0);
+            let starts = starts.map(|(at, (_, to))| (at.clone(), Offset(*to))).collect();
+            delete(&admin, topic, &starts).await?;
         } else if count > 0 && forbids_deletion(&admin, topic).await {
             return Err(Stop::error(policy_refusal(topic)));
         }
