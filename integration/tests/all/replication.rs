@@ -275,9 +275,11 @@ fn trimming_a_topic_frees_the_disk_of_a_full_follower() {
 #[test]
 #[ignore = "full"]
 fn a_full_leader_with_uncommitted_records_can_be_trimmed() {
-    let (disk, options) = (SmallDisk::mount(), OttlaOptions::default());
+    let disk = SmallDisk::mount();
+    let nodes = [disk.broker().with_http(), OttlaOptions::default(), OttlaOptions::default()];
+    // The balancer would move the partition off the full disk.
     let mut cluster =
-        OttlaCluster::start_each(&[disk.broker().with_http(), options.clone(), options]);
+        OttlaCluster::start_each(&nodes.map(|it| it.set("ottla.balancer.mode", "off")));
     let min_isr =
         |count| format!("configs --alter --topic t --add-config min.insync.replicas={count}");
     create(&mut cluster, "t", "1:3");

@@ -8,6 +8,7 @@ use ottla_client::{Admin, ClientError};
 use ottla_wire::base::{Offset, TopicPartition};
 
 use crate::lag::offsets;
+use crate::uncommitted::UncommittedTails;
 use crate::{Error, counted};
 
 /// Deletes the records of `topic` below `before`. As in DeleteRecords, -1 stands for the high
@@ -38,10 +39,16 @@ pub async fn delete_records(
     }
     // A timeout does not tell whether the leader has acted.
     let starts = offsets(admin, late.iter(), OffsetSpec::Earliest).await?;
-    let ends = offsets(admin, late.iter(), OffsetSpec::Latest).await?;
+    // A leader with an uncommitted tail may report no latest offset, however long it is asked.
+    let tails = UncommittedTails::find(admin, topic).await;
+    let known = |at: &TopicPartition| {
+        before.get(at).copied().filter(|it| it.0 >= 0).or(tails.high_watermark(at.partition))
+    };
+    let unknown = late.iter().filter(|at| known(at).is_none());
+    let ends = offsets(admin, unknown, OffsetSpec::Latest).await?;
     let is_trimmed = |at: &TopicPartition| {
-        let wanted = before.get(at).filter(|it| it.0 >= 0).or(ends.get(at));
-        starts.get(at).zip(wanted).is_some_and(|(start, wanted)| start >= wanted)
+        let wanted = known(at).or(ends.get(at).copied());
+        starts.get(at).zip(wanted).is_some_and(|(start, wanted)| *start >= wanted)
     };
     if let Some(at) = late.iter().find(|at| !is_trimmed(at)) {
         return Err(Error::Unavailable(format!("{at} was not trimmed: the request timed out")));
