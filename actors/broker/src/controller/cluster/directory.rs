@@ -163,13 +163,17 @@ impl Directory {
         registered == *address || identify(transport, &registered, cluster_id, id).await.is_none()
     }
 
+    /// Whether `id` is the active controller; false while this node's consensus is not running.
+    pub(super) fn is_active(&self, id: BrokerId) -> bool {
+        self.consensus.load().as_ref().is_some_and(|it| it.leader() == Some(id))
+    }
+
     /// The addresses to try for `id`, in order. A node keeps its session by polling the active
     /// controller or by responding to it, whatever its own file says. So it must also be able to
     /// ask that one, and tries every address that it knows.
     pub(super) fn routes_to(&self, id: BrokerId) -> Vec<Address> {
         let mut all = Vec::from_iter(self.address_of(id));
-        let leads = self.consensus.load().as_ref().is_some_and(|it| it.leader() == Some(id));
-        if leads && !Bug::CommandsUseListedAddress.is_planted() {
+        if self.is_active(id) && !Bug::CommandsUseListedAddress.is_planted() {
             let proven = self.proven.lock().get(&id).map(|it| it.addresses.clone());
             let registered = self.newest().and_then(|image| self.registered(&image, id));
             for address in proven.into_iter().flatten().chain(registered) {

@@ -260,7 +260,7 @@ impl ObserverHandles {
                         self.directory.on_response(peer.node_id, peer.incarnation_id, address);
                         debug_assert!(
                             self.directory.routes_to(peer.node_id).contains(address)
-                                || consensus.leader() != Some(peer.node_id),
+                                || !self.directory.is_active(peer.node_id),
                             "commands can go where polls go: {address}"
                         );
                     }
