@@ -3,6 +3,7 @@
 use std::future::ready;
 use std::sync::Arc;
 
+use actix_web::error::{PathError, QueryPayloadError};
 use actix_web::guard::fn_guard;
 use actix_web::http::header::{ACCEPT, ALLOW, LOCATION};
 use actix_web::middleware::from_fn;
@@ -10,6 +11,7 @@ use actix_web::{HttpRequest, HttpResponse, Resource, Scope, web};
 use serde_json::json;
 
 use crate::guard::guard;
+use crate::malformed::without_types;
 use crate::proxy::Instances;
 use crate::state::State;
 use crate::{Access, ApiError, Node, Options, Route};
@@ -51,10 +53,14 @@ impl Api {
     /// The service for all paths below `prefix`, which may be empty.
     #[must_use]
     pub fn scope(&self, prefix: &str) -> Scope {
-        let path = web::PathConfig::default()
-            .error_handler(|error, _| ApiError::bad_request(error).into());
-        let query = web::QueryConfig::default()
-            .error_handler(|error, _| ApiError::bad_request(error).into());
+        let path = web::PathConfig::default().error_handler(|error, _| match error {
+            PathError::Deserialize(error) => ApiError::bad_request(without_types(error)).into(),
+            error => ApiError::bad_request(error).into(),
+        });
+        let query = web::QueryConfig::default().error_handler(|error, _| match error {
+            QueryPayloadError::Deserialize(error) => ApiError::bad_request(error).into(),
+            error => ApiError::bad_request(error).into(),
+        });
         let mut scope = web::scope(prefix.trim_end_matches('/'))
             .app_data(web::Data::from(Arc::clone(&self.0)))
             .app_data(path)

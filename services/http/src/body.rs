@@ -16,6 +16,7 @@ use tokio::sync::OwnedSemaphorePermit;
 
 use crate::caller::Caller;
 use crate::error::{ApiError, ApiResult};
+use crate::malformed::body_error;
 use crate::origin::header;
 
 const TIMEOUT: Duration = Duration::from_secs(120);
@@ -56,7 +57,7 @@ impl RawBody {
     /// Parses JSON into a `T`, whose memory the caller must bound.
     pub(crate) fn parse<T: DeserializeOwned>(&self) -> ApiResult<T> {
         let parsed = serde_json::from_slice(if self.0.is_empty() { b"{}" } else { &self.0 });
-        parsed.map_err(|error| ApiError::bad_request(error).at("invalid JSON body"))
+        parsed.map_err(|error| body_error(&self.0, &error))
     }
 }
 

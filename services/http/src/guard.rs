@@ -91,6 +91,9 @@ async fn admit(state: Arc<State>, rules: &Rules, request: &HttpRequest) -> ApiRe
         allow_large_body(request, &caller);
     }
     request.extensions_mut().insert(caller);
+    for pair in request.query_string().split('&') {
+        rules.value_checks.iter().try_for_each(|check| check(pair))?;
+    }
     rules.parameters.as_ref().map_or(Ok(()), |known| check_query(request, known))
 }
 

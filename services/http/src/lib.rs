@@ -21,6 +21,7 @@ mod error;
 mod guard;
 mod in_flight;
 mod login;
+mod malformed;
 mod node;
 mod oidc;
 mod openapi;

@@ -6,9 +6,13 @@ use std::sync::Arc;
 use actix_web::http::Method;
 use actix_web::{FromRequest, Handler, Responder, web};
 use ottla_metadata::acl::Operation;
+use serde::de::DeserializeOwned;
 use utoipa::openapi::path::{Parameter, ParameterIn};
 use utoipa::openapi::{Array, Ref, RefOr, Schema};
 use utoipa::{IntoParams, ToSchema};
+
+use crate::ApiResult;
+use crate::malformed::check_parameter;
 
 /// Who may call a route. All but `Public` need a login, if the node has logins.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -60,6 +64,8 @@ pub(crate) fn describe<T: ToSchema>(components: &mut Components) -> RefOr<Schema
 pub(crate) struct Rules {
     /// The only query parameters that are accepted, if the route is strict.
     pub(crate) parameters: Option<Arc<[String]>>,
+    /// The checks that each `name=value` of the query must pass.
+    pub(crate) value_checks: Vec<fn(&str) -> ApiResult<()>>,
     pub(crate) access: Access,
     /// Whether the route works in read-only mode.
     pub(crate) is_safe: bool,
@@ -108,14 +114,21 @@ impl Route {
         handler: Arc<dyn Fn() -> actix_web::Route + Send + Sync>,
     ) -> Self {
         let is_safe = method == Method::GET;
-        let rules =
-            Rules { parameters: None, access, is_safe, is_audited: !is_safe, media_type: None };
+        let rules = Rules {
+            parameters: None,
+            value_checks: Vec::new(),
+            access,
+            is_safe,
+            is_audited: !is_safe,
+            media_type: None,
+        };
         let (queries, body, returns, example) = Default::default();
         Self { method, path, summary, rules, handler, queries, body, returns, example }
     }
 
-    /// Adds query parameters to the description.
-    pub fn query<Q: IntoParams>(mut self) -> Self {
+    /// Adds query parameters to the description, and has their values checked.
+    pub fn query<Q: IntoParams + DeserializeOwned>(mut self) -> Self {
+        self.rules.value_checks.push(check_parameter::<Q>);
         self.queries.push(|| Q::into_params(|| Some(ParameterIn::Query)));
         self
     }
