@@ -29,6 +29,21 @@ pub fn duration<'de, D: Deserializer<'de>>(from: D) -> Result<Option<u64>, D::Er
     ms.map_err(|_| Error::custom("a duration cannot be negative"))
 }
 
+/// Fails for a retention that is a small number without a unit. It would delete nearly all records,
+/// and whoever writes `7` means days or gigabytes.
+pub fn check_unit(key: &str, value: &str) -> Result<(), crate::Error> {
+    let (unit, small, large) = match key.rsplit_once("retention.") {
+        Some((_, "ms")) => ("milliseconds", "ms", "d"),
+        Some((_, "bytes")) => ("bytes", "B", "GB"),
+        _ => return Ok(()),
+    };
+    let Ok(number @ 1..1000) = value.trim().parse::<i64>() else { return Ok(()) };
+    Err(crate::Error::Invalid(format!(
+        "{key}={number} would be {number} {unit}: write the unit, as in {number}{large} or \
+         {number}{small}"
+    )))
+}
+
 fn number_or<'de, D: Deserializer<'de>>(
     from: D,
     parse: fn(&str) -> Result<i64, String>,

@@ -10,6 +10,7 @@ use utoipa::ToSchema;
 use super::Viewer;
 use crate::Error;
 use crate::setting_names::check_deleted;
+use crate::spelled::check_unit;
 
 /// A setting and its effective value.
 #[derive(Debug, Serialize, ToSchema)]
@@ -100,6 +101,9 @@ impl Viewer {
         name: &str,
         values: BTreeMap<String, Option<String>>,
     ) -> Result<(), Error> {
+        for (key, value) in &values {
+            check_unit(key, value.as_deref().unwrap_or_default())?;
+        }
         let deleted = values.iter().filter(|(_, value)| value.is_none());
         let deleted = Vec::from_iter(deleted.map(|(key, _)| key.clone()));
         check_deleted(&self.admin, kind, name, &deleted).await?;
