@@ -27,6 +27,8 @@ enum Metric {
     Produced,
     Consumed(String),
     Lag(String),
+    /// The partitions that the lag omits, because the group has no offset in them.
+    Uncommitted(String),
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -62,6 +64,8 @@ pub struct Timeline {
     consumed: Vec<Option<f32>>,
     /// Unconsumed records.
     lag: Vec<Option<f32>>,
+    /// The partitions that `lag` omits: they have records, but no committed offset.
+    uncommitted: Vec<Option<f32>>,
     /// The recent offsets per second of each active topic.
     topic_rates: BTreeMap<String, f32>,
     /// The recent change of each group's lag per second; negative while it catches up.
@@ -110,7 +114,8 @@ impl History {
             time_ms: self.points.iter().map(|it| it.time_ms).collect(),
             produced: zeros.clone(),
             consumed: zeros.clone(),
-            lag: zeros,
+            lag: zeros.clone(),
+            uncommitted: zeros,
             truncated: self.overflow_ms.is_some()
                 || self.previous.as_ref().is_some_and(|it| it.groups.len() >= MAX_GROUPS),
             ..Timeline::default()
@@ -136,7 +141,8 @@ impl History {
                     }
                     &mut all.lag
                 }
-                Metric::Consumed(_) | Metric::Lag(_) => continue,
+                Metric::Uncommitted(id) if group(id) => &mut all.uncommitted,
+                Metric::Consumed(_) | Metric::Lag(_) | Metric::Uncommitted(_) => continue,
             };
             for (total, value) in totals.iter_mut().zip(series) {
                 *total = total.map(|sum| sum + value).filter(|sum| !sum.is_nan());
@@ -168,6 +174,9 @@ fn values(old: &Sample, new: &Sample) -> BTreeMap<Key, f32> {
             let is_known = it.lag.unavailable == 0 && group.error.is_none();
             let lag = if is_known { it.lag.records as f32 } else { f32::NAN };
             add(Metric::Lag(id.clone()), &at.topic, lag);
+            if it.lag.uncommitted > 0 {
+                add(Metric::Uncommitted(id.clone()), &at.topic, 1.0);
+            }
         }
     }
     values
@@ -203,6 +212,18 @@ mod tests {
             assert_eq!([seen.produced, seen.consumed], [line(produced), line(consumed)]);
             assert_eq!(seen.topic_rates.contains_key("t"), topic);
         }
+    }
+
+    #[test]
+    fn a_partition_without_a_commit_marks_the_lag_as_partial() {
+        let history = recorded(3, |step, sample| {
+            let committed = [(0, 4), (1, 9)];
+            Some(example(sample.at, &[(0, 10), (1, 10)], committed.get(..step as usize)?))
+        });
+        let seen = history.timeline(|_| true, |_| true);
+        assert_eq!(seen.lag, [Some(6.0), Some(7.0)]);
+        assert_eq!(seen.uncommitted, [Some(1.0), Some(0.0)]);
+        assert_eq!(history.timeline(|_| true, |_| false).uncommitted, [Some(0.0); 2]);
     }
 
     #[test]
