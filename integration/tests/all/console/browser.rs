@@ -6,7 +6,7 @@ use std::time::Duration;
 use actix_web::{App, HttpServer};
 use ottla::Engine;
 use ottla_client::{NewRecord, TransactionConfig};
-use ottla_integration::tools::browser_script;
+use ottla_integration::tools::{browser_script, kcat};
 use ottla_integration::{OttlaCluster, OttlaOptions, binary};
 
 use super::SECURED;
@@ -47,6 +47,20 @@ async fn every_page_works_under_a_prefix_in_a_host_application() {
     assert!(producer.commit().await.is_err(), "the script has aborted the transaction");
     handle.stop(false).await;
     engine.stop().await;
+}
+
+#[test]
+#[ignore = "gate"]
+fn changes_do_to_the_data_what_the_console_has_shown() {
+    let mut script = browser_script("changes.js");
+    let files = tempfile::tempdir().unwrap();
+    let broker = OttlaOptions::default()
+        .with_http()
+        .set("ottla.connect.allowed.paths", files.path().display())
+        .set("group.initial.rebalance.delay.ms", 0)
+        .start();
+    script.arg(broker.http().url()).arg(files.path()).arg(binary::ottla()).arg(broker.bootstrap());
+    run(script.arg(kcat().get_program()));
 }
 
 #[test]

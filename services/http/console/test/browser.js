@@ -1,7 +1,7 @@
 // Drives the console in headless Chromium. integration/tests/all/console starts the brokers.
 //
 // SCREENSHOTS=DIR saves each page in both themes. BUNDLE=DIR serves that bundle instead of the
-// embedded one, which spares a Rust build.
+// embedded one, which spares a Rust build. STEP_TIMEOUT_MS makes a failure show sooner.
 import assert from "node:assert/strict";
 import { existsSync } from "node:fs";
 import { basename, delimiter, join } from "node:path";
@@ -21,7 +21,7 @@ const browser = await chromium.launch({
 });
 export const page = await browser.newPage({ viewport: DESKTOP });
 export const [main, dialog] = [page.locator("main"), page.locator("dialog")];
-page.setDefaultTimeout(120_000);
+page.setDefaultTimeout(Number(process.env.STEP_TIMEOUT_MS ?? 120_000));
 
 let base = "";
 /** The other sites that the browser may visit. @type {string[]} */
@@ -75,6 +75,11 @@ export function press(name, within = main) {
   return within.getByRole("button", { name, exact: true }).first().click();
 }
 
+/** @param {string} name */
+export function follow(name) {
+  return main.getByRole("link", { name, exact: true }).first().click();
+}
+
 /** Sets controls by their labels. @param {Record<string, string>} fields */
 export async function fill(fields, within = dialog) {
   for (const [label, value] of Object.entries(fields)) {
@@ -89,6 +94,13 @@ export async function submit(fields = {}) {
   await fill(fields);
   await dialog.locator("[type=submit]").click();
   await dialog.waitFor({ state: "detached" });
+}
+
+/** Submits the open dialog, and waits for its refusal. @type {(why: string | RegExp, fields?: Record<string, string>) => Promise<void>} */
+export async function refused(why, fields = {}) {
+  await fill(fields);
+  await dialog.locator("[type=submit]").click();
+  await dialog.getByRole("alert").filter({ hasText: why }).waitFor();
 }
 
 /** Checks that the page has loaded, fits the window, and has made no markup of data. @param {string} name */
@@ -137,6 +149,8 @@ export async function run(...steps) {
         (await page.innerText("body")).slice(-1500),
       );
       process.exitCode = 1;
+      // An open dialog would fail the following steps too.
+      await page.reload();
     }
   }
   await browser.close();

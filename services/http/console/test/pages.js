@@ -11,9 +11,11 @@ import {
   connect,
   dialog,
   fill,
+  follow,
   main,
   page,
   press,
+  refused,
   run,
   see,
   submit,
@@ -24,11 +26,6 @@ const [address = "", directory, binary = ""] = process.argv.slice(2);
 const MARKUP = "<img src=x onerror=alert(1)>";
 const NAME = `a/b?c#d%41&"é ${MARKUP}`;
 const LONG = "9007199254740993";
-
-/** @param {string} name */
-function follow(name) {
-  return main.getByRole("link", { name, exact: true }).first().click();
-}
 
 /** @type {(user: string, password: string) => Promise<void>} */
 async function logIn(User, Password) {
@@ -49,6 +46,7 @@ async function login() {
 async function topics() {
   await visit("topics");
   await press("Create topic");
+  await refused("would be 10 bytes", { Name: "orders", Settings: "retention.bytes=10" });
   await submit({ Name: "orders", Partitions: "1", Settings: "retention.ms=86400000" });
   await see("No records yet");
   await follow("Partitions");
@@ -58,6 +56,7 @@ async function topics() {
   await check("partitions");
   await visit("topics/orders/settings?settings=86400000&changed=true");
   await press("Edit");
+  await refused("would be 7 milliseconds", { Value: "7" });
   await submit({ Value: "172800000" });
   await fill({ "Filter settings": "" }, main);
   await see("2 d");
@@ -112,6 +111,11 @@ async function search() {
   await fill({ "CEL expression": "value.n >= 56" }, main);
   await page.keyboard.press("Enter");
   await see("4 records ·");
+  await fill({ "Start at offset": "1,000" }, main);
+  await page.keyboard.press("Enter");
+  await see("'1,000' is not a whole number");
+  await page.goBack();
+  await see("4 records ·");
   await press("Save filter");
   await submit({ Name: MARKUP });
   await follow("Clear");
@@ -141,6 +145,9 @@ async function columns() {
   for (const field of ["id", "tags", "to.city"]) await dialog.getByLabel(`value.${field}`).check();
   await check("choose-columns");
   await submit();
+  await fill({ "Search records": "zÜrich" }, main);
+  await page.keyboard.press("Enter");
+  await see("1 record ·");
   await fill({ "Search records": "cAFÉ" }, main);
   await page.keyboard.press("Enter");
   await see("1 record ·");
@@ -200,7 +207,8 @@ async function groups() {
   assert.equal(await committed(), "30");
   await submit();
   assert.equal(await committed(), "23");
-  await main.locator("canvas").first().waitFor();
+  // Partition 1 has records, but no committed offset.
+  await main.locator(".legend", { hasText: /^lag \d+\+$/ }).waitFor();
   await check("group");
 }
 
@@ -215,18 +223,25 @@ async function schemas() {
     });
   await visit("schemas");
   await press("Register schema");
-  await submit({ Subject: NAME, Schema: schema() });
+  await fill({ Subject: ` ${NAME} `, Schema: schema() });
+  for (const _ of [1, 2, 3]) await page.keyboard.press("Escape");
+  await see("Escape would discard");
+  await submit();
   await press("New version");
-  await fill({ Schema: schema({ name: "coupon", type: "string" }) });
-  await press("Register", dialog);
-  await dialog.getByRole("alert").getByText("coupon").first().waitFor();
+  await refused("coupon", { Schema: schema({ name: "coupon", type: "string" }) });
   await submit({ Schema: schema({ name: "coupon", type: "string", default: "" }) });
+  await press("New version");
+  await refused("already version 1, and the latest is still version 2", { Schema: schema() });
+  await press("Cancel", dialog);
   await fill({ Compare: "1" }, main);
   await main.locator("ins", { hasText: "coupon" }).waitFor();
   await press("Compatibility");
   await submit({ Level: "FULL" });
   await see("FULL");
   await check("subject");
+  await press("Compatibility");
+  await submit({ Level: "" });
+  await see("BACKWARD by default");
   await api("POST", "subjects/orders-value/versions", { schema: schema() });
   await follow("Schemas");
   await see(NAME, "orders-value");
@@ -237,9 +252,9 @@ async function schemas() {
   assert.deepEqual(JSON.parse(await dialog.getByLabel("Value", { exact: true }).inputValue()), {
     id: 0,
   });
-  await fill({ "Value format": "text" });
-  await see("stops the consumers that expect it");
+  await refused("[schema]", { Value: "espresso", "Value format": "text" });
   await check("produce-text");
+  await checkOnPhone("produce");
   await submit({ Key: "typed", Value: `{"id":${LONG}}`, "Value format": "registry" });
   await main.getByText(LONG).click();
   await see("avro, schema 1");
@@ -254,7 +269,7 @@ async function connectors() {
   await visit("connectors");
   await press("Create connector");
   await fill({
-    Name: "archive",
+    Name: " archive ",
     Class: "org.apache.kafka.connect.file.FileStreamSinkConnector",
     topics: "orders.dlq",
     file,
@@ -296,6 +311,7 @@ async function brokersAndActors() {
   await press("partition");
   await see("partition orders-0", /\d (µs|ms)$/);
   await check("actors");
+  await checkOnPhone("actors");
 }
 
 async function keyboardAndTheme() {
@@ -318,6 +334,7 @@ async function keyboardAndTheme() {
 async function deletion() {
   await visit("topics/orders.dlq");
   await press("Delete records");
+  await press("Preview", dialog);
   await fill({ "Type the name to confirm": "orders" });
   await page.keyboard.press("Enter");
   await see("The name does not match");
@@ -334,8 +351,9 @@ async function deletion() {
 async function newUserAsClient() {
   await visit("security");
   await press("Create user");
-  await fill({ Name: "till", "Produces to": "sales-*", "Consumes from": "sales-*" });
   await dialog.getByLabel("Connects to").waitFor();
+  await refused("needs a topic", { Name: "till", "In the groups": "tills" });
+  await fill({ "In the groups": "", "Produces to": "sales-*", "Consumes from": "sales-*" });
   await check("new-user");
   await press("Create user", dialog);
   await see("Write Topic sales-*", "Read Group till");
@@ -392,18 +410,30 @@ async function usersAndAcls() {
   await visit("security?user=til");
   await see("Only those of");
   assert.equal(await main.getByText("User:till").count(), 0);
+  const onGroup = { resource_type: "Group", pattern_type: "Literal", resource_name: NAME };
+  const grant = { principal: `User:${MARKUP}`, host: "*", permission: "Allow", operation: "Read" };
+  await api("POST", "api/acls", { acls: [{ ...grant, ...onGroup }] });
   await Promise.all([page.waitForEvent("load"), press("Log out admin", page.locator("aside"))]);
   await logIn(MARKUP, "second");
   await see("No access");
   await visit("");
-  await see("orders", "No consumer groups");
+  await see("orders", NAME);
   await check("restricted");
   assert.equal(await main.getByText("payments").count(), 0);
   await Promise.all([page.waitForResponse(/api\/rights\?topic/), follow("orders")]);
   await see("records ·");
   assert.equal(await main.getByRole("button", { name: /Produce|Delete|Import/ }).count(), 0);
+  await Promise.all([
+    page.waitForResponse(/api\/rights\?group=.*\.redrive$/),
+    visit(`groups/${encodeURIComponent(NAME)}`),
+  ]);
+  await see("Reset offsets");
+  assert.equal(await main.getByRole("button", { name: "Redrive" }).count(), 0);
   await visit("clients");
   await see("No access");
+  await page.context().clearCookies();
+  await visit("topics");
+  await see("Your session has ended");
 }
 
 await run(

@@ -6,8 +6,12 @@ import type { Session } from "./types";
 const READ_TIMEOUT_MS = 45_000;
 /** Data is marked as stale when its refresh has taken this long. */
 const SLOW_MS = 15_000;
+/** How soon a node that was unavailable is asked again. */
+const RETRY_MS = 3000;
 
 export const session = new Store<Session | undefined>(undefined);
+/** Why the last login has failed, or its session has ended. */
+export const loginError = new Store("");
 const revision = new Store(0);
 
 export class ApiError extends Error {
@@ -25,12 +29,18 @@ export function asError(error: unknown): ApiError {
   return new ApiError(error instanceof Error ? error.message : String(error));
 }
 
-export async function request<T>(
+async function jsonOf(response: Response) {
+  const text = await response.text();
+  return text && response.headers.get("Content-Type")?.includes("json") && JSON.parse(text);
+}
+
+/** Returns once the headers of a successful response have arrived. */
+export async function send(
   method: string,
   path: string,
   body?: unknown,
   signal?: AbortSignal,
-): Promise<T> {
+): Promise<Response> {
   // A browser resolves such segments even if they are escaped, and would call another route.
   if (/^[^?]*\/\.{0,2}(\/|\?|$)/.test(path)) {
     throw new ApiError("a browser cannot address this name: use the command line", 400);
@@ -44,11 +54,17 @@ export async function request<T>(
     const doubt = method === "GET" ? "" : "; the request may still have taken effect";
     throw new ApiError(`the node does not respond${doubt}`);
   });
-  const text = await response.text();
-  const json = text && response.headers.get("Content-Type")?.includes("json") && JSON.parse(text);
-  if (response.ok) return json;
-  if (response.status === 401 && session.value) session.set({ ...session.value, principal: null });
+  if (response.ok) return response;
+  const json = await jsonOf(response);
+  if (response.status === 401 && session.value?.principal) {
+    loginError.set("Your session has ended: it has expired, or your password was changed.");
+    session.set({ ...session.value, principal: null });
+  }
   throw new ApiError(json?.message ?? `HTTP status ${response.status}`, response.status);
+}
+
+export async function request<T>(...what: Parameters<typeof send>): Promise<T> {
+  return jsonOf(await send(...what));
 }
 
 /** Loads everything on the page again. */
@@ -63,7 +79,10 @@ export interface Resource<T> {
   error?: ApiError;
 }
 
-/** Loads `path`, and again `everyMs` after each response while the page is visible; 0 is never. */
+/**
+ * Loads `path`, and again `everyMs` after each response while the page is visible; 0 is never.
+ * An unavailable node is asked again in any case, so that its error does not outlast the outage.
+ */
 export function useResource<T>(path: string | undefined, everyMs = 5000): Resource<T> {
   const [state, setState] = useState<Resource<T> & { path?: string }>({});
   const current = useStore(revision);
@@ -84,8 +103,10 @@ export function useResource<T>(path: string | undefined, everyMs = 5000): Resour
         () => update({ error: new ApiError("still waiting for the cluster") }),
         SLOW_MS,
       );
+      const timeout = AbortSignal.timeout(READ_TIMEOUT_MS);
+      let wait = everyMs;
       try {
-        const signal = AbortSignal.any([left.signal, AbortSignal.timeout(READ_TIMEOUT_MS)]);
+        const signal = AbortSignal.any([left.signal, timeout]);
         const data = await request<T>("GET", path, undefined, signal);
         update({ data, loadedAt: Date.now(), error: undefined });
       } catch (thrown) {
@@ -93,10 +114,12 @@ export function useResource<T>(path: string | undefined, everyMs = 5000): Resour
         update([403, 404].includes(error.status) ? { error, data: undefined } : { error });
         // The broker logs each denial.
         if (error.status === 403) return;
+        if ([0, 502, 503].includes(error.status) && !timeout.aborted)
+          wait = Math.min(everyMs || RETRY_MS, RETRY_MS);
       } finally {
         clearTimeout(slow);
       }
-      if (everyMs && !left.signal.aborted) timer = window.setTimeout(poll, everyMs);
+      if (wait && !left.signal.aborted) timer = window.setTimeout(poll, wait);
     };
     void load();
     return () => {

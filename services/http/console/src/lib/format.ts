@@ -61,8 +61,18 @@ export function sum(values: Maybe[]): number | null {
   );
 }
 
-export function sentence(text: string): string {
+export function capital(text: string): string {
   return text.charAt(0).toUpperCase() + text.slice(1);
+}
+
+const OPENERS = `a an the this these that those it its there no not nothing only some all every each
+  if to in on at after without cannot expected invalid unknown still stopped add check choose delete
+  give raise remove restart run see set start stop use wait write broker node topic group partition
+  subject version schema connector record line offset`.split(/\s+/);
+
+/** Capitalises a message only if it begins with an ordinary word, since a name must keep its case. */
+export function sentence(text: string): string {
+  return OPENERS.includes(text.split(" ", 1)[0] ?? "") ? capital(text) : text;
 }
 
 /** Looks up a name that a user chose, which may be `constructor`. */

@@ -1,14 +1,10 @@
 // Single sign-on: the way to the identity provider, and back to the page that was asked for.
-import { asError, request } from "./api";
-import { Store } from "./store";
+import { asError, loginError, request } from "./api";
 import type { SignInRedirect } from "./types";
 
 const PATH = "api/session/oidc";
 const SAVED_PAGE = "ottla.page-before-sign-on";
 const redirect_uri = location.origin + location.pathname;
-
-/** Why the last login has failed. */
-export const loginError = new Store("");
 
 export function reportLoginError(thrown: unknown): void {
   loginError.set(asError(thrown).message);

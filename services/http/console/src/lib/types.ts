@@ -70,6 +70,10 @@ export type Topic = TopicSummary & {
 };
 export type WrittenRecord =
   | {
+      /**
+       * The further partitions that had the key, and so got the record too.
+       */
+      also?: number[];
       offset: string;
       partition: number;
     }
@@ -100,6 +104,7 @@ export interface Schemas {
   GroupSummary?: GroupSummary;
   HeaderInput?: HeaderInput;
   Int64?: Int64;
+  LetterRange?: LetterRange;
   LogDir?: LogDir;
   Login?: Login;
   Mirror?: Mirror;
@@ -168,6 +173,9 @@ export interface Schemas {
   TransactionStart?: TransactionStart;
   TransactionalId?: TransactionalId;
   Transactions?: Transactions;
+  TrimPlan?: TrimPlan;
+  TrimRequest?: TrimRequest;
+  TrimmedPartition?: TrimmedPartition;
   User?: User;
   UserRights?: UserRights;
   UserSetup?: UserSetup;
@@ -603,6 +611,15 @@ export interface HeaderInput {
   value_base64?: string | null;
 }
 /**
+ * Offsets in one partition of a dead-letter topic.
+ */
+export interface LetterRange {
+  end: Int64;
+  partition: number;
+  start: Int64;
+  topic: string;
+}
+/**
  * A log directory.
  */
 export interface LogDir {
@@ -735,7 +752,7 @@ export interface MirrorPartition {
 }
 export interface Move {
   /**
-   * The replicas at the time of the plan; ignored in a request.
+   * The replicas at the time of the plan. A request with outdated ones is refused.
    */
   current?: number[];
   partition: number;
@@ -759,16 +776,40 @@ export interface NewConnector {
   initial_state?: string | null;
   name: string;
 }
+/**
+ * The old and the new position in one partition.
+ */
 export interface NewOffset {
   current?: Int64 | null;
   offset: Int64;
+  /**
+   * The partition.
+   */
   partition: number;
+  /**
+   * The number of finished offsets that are read again. It is checked like `current`.
+   */
+  repeated?: number | null;
+  /**
+   * The number of unfinished offsets that are passed over; ignored in a request.
+   */
+  skipped?: number | null;
+  /**
+   * The topic.
+   */
   topic: string;
 }
 /**
  * Offsets to commit.
  */
 export interface NewOffsets {
+  /**
+   * Why they cannot be committed now; ignored in a request.
+   */
+  obstacle?: string | null;
+  /**
+   * One for each partition.
+   */
   offsets: NewOffset[];
 }
 export interface NewPassword {
@@ -1040,6 +1081,10 @@ export interface RecordPage {
   scanned: number;
   scanned_bytes: number;
   /**
+   * As the `cursor` of an export or a resend, it selects this page and those after it.
+   */
+  snapshot: string;
+  /**
    * `end`, `limit` or `timeout`.
    */
   stopped: string;
@@ -1076,6 +1121,12 @@ export interface RedriveRequest {
    * @default false
    */
   overwrite?: boolean;
+  /**
+   * The `ranges` of a dry run, to redrive no other letters. Refused if one has a new start.
+   *
+   * @default null
+   */
+  ranges?: LetterRange[] | null;
   /**
    * Passes over letters whose source is deleted or not allowed, instead of stopping there.
    *
@@ -1119,6 +1170,10 @@ export interface Redriven {
    * The letters that were passed over because their source is deleted or not allowed.
    */
   missing: number;
+  /**
+   * The offsets of that topic which were covered.
+   */
+  ranges: LetterRange[];
   /**
    * The number of redriven records, by target topic.
    */
@@ -1185,6 +1240,10 @@ export interface Resent {
    */
   skipped: number;
   /**
+   * From the dry run of a query. As the first `cursor`, it leaves out what was written since.
+   */
+  snapshot?: string | null;
+  /**
    * The number of records by destination.
    */
   topics: {
@@ -1202,7 +1261,7 @@ export interface ResetRequest {
   partitions?: number[] | null;
   to: ResetTarget;
   /**
-   * By default, every topic in which the group has an offset.
+   * By default, every topic in which a group has an offset, or that a sink reads.
    */
   topic?: string | null;
 }
@@ -1368,6 +1427,10 @@ export interface Timeline {
    * Whether some series are missing, because there were too many.
    */
   truncated: boolean;
+  /**
+   * The partitions that `lag` omits: they have records, but no committed offset.
+   */
+  uncommitted: (number | null)[];
 }
 /**
  * A row of the topic list.
@@ -1483,6 +1546,63 @@ export interface Transactions {
    * The number of partitions that could not be searched.
    */
   unsearched: number;
+}
+/**
+ * The preview of a trim.
+ */
+export interface TrimPlan {
+  /**
+   * The selected partitions.
+   */
+  partitions: TrimmedPartition[];
+  /**
+   * The number of offsets to delete; ignored in a request.
+   */
+  records?: number;
+  /**
+   * The plan does not apply to a later topic of the same name.
+   */
+  topic_id: string;
+  /**
+   * What does not stop the trim; ignored in a request.
+   */
+  warnings?: string[];
+}
+/**
+ * The trim of one partition.
+ */
+export interface TrimmedPartition {
+  /**
+   * The bytes that this frees in all replicas, if any has told; ignored in a request.
+   */
+  freed_bytes?: number | null;
+  new_start: Int64;
+  /**
+   * The partition.
+   */
+  partition: number;
+  start: Int64;
+}
+/**
+ * Which records to delete; by default, all.
+ */
+export interface TrimRequest {
+  /**
+   * The records before the first one of this time, in milliseconds.
+   *
+   * @default null
+   */
+  before?: number | null;
+  /**
+   * @default null
+   */
+  offset?: Int64 | null;
+  /**
+   * By default, all partitions.
+   *
+   * @default null
+   */
+  partition?: number | null;
 }
 /**
  * A SCRAM user.

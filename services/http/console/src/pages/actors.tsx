@@ -42,6 +42,7 @@ type Rate = (of: Actor | Kind) => number | null;
 
 /** About as long as the broker waits for a probe. */
 const SLOW_US = 45_000;
+const FIGURES = ["Core", "Wakeups/s", "Mailbox wait", "Mailbox capacity", "Restarts"];
 const FAILURES: Column<Failure>[] = [
   text("Actor", (it) => it.name),
   text("Reason", (it) => it.reason),
@@ -70,15 +71,20 @@ function longestWait(actors: Actor[]): number {
 
 function Figures({ of, rate }: { of: Actor | Kind; rate: Rate }) {
   const wait = longestWait("kind" in of ? of.actors : [of]);
+  const cells = [
+    "core" in of && of.core,
+    compact(rate(of)),
+    wait >= SLOW_US ? <Badge tone="warn">≥ {micros(wait)}</Badge> : micros(wait),
+    "core" in of && count(of.mailbox_capacity),
+    of.restarts ? <Badge tone="warn">{count(of.restarts)}</Badge> : 0,
+  ];
   return (
     <>
-      <td class="number">{"core" in of && of.core}</td>
-      <td class="number">{compact(rate(of))}</td>
-      <td class="number">
-        {wait >= SLOW_US ? <Badge tone="warn">≥ {micros(wait)}</Badge> : micros(wait)}
-      </td>
-      <td class="number">{"core" in of && count(of.mailbox_capacity)}</td>
-      <td class="number">{of.restarts ? <Badge tone="warn">{count(of.restarts)}</Badge> : 0}</td>
+      {cells.map((cell, index) => (
+        <td key={index} class="number" data-label={FIGURES[index]}>
+          {cell}
+        </td>
+      ))}
     </>
   );
 }
@@ -171,18 +177,16 @@ function Tree({ broker }: { broker: string }) {
         <Loaded from={report}>
           {(data) => (
             <div class="scroll">
-              <table class="tree" aria-label="actors">
+              <table class="tree stacking" aria-label="actors">
                 <thead>
                   <tr>
                     <th>Actor</th>
                     <th>State</th>
-                    {["Core", "Wakeups/s", "Mailbox wait", "Mailbox capacity", "Restarts"].map(
-                      (it) => (
-                        <th key={it} class="number">
-                          {it}
-                        </th>
-                      ),
-                    )}
+                    {FIGURES.map((it) => (
+                      <th key={it} class="number">
+                        {it}
+                      </th>
+                    ))}
                   </tr>
                 </thead>
                 <tbody>

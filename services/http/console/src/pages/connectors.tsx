@@ -2,13 +2,14 @@
 import { Cable, Pause, Pencil, Play, Plus, RotateCw, Square, Trash2 } from "lucide-preact";
 import { useState } from "preact/hooks";
 import { request, useResource } from "../lib/api";
-import { count, pairs, sentence, sum } from "../lib/format";
+import { capital, count, names, pairs, sum } from "../lib/format";
 import { ADMINISTER } from "../lib/rights";
-import { navigate, url } from "../lib/router";
+import { navigate, url, useParams } from "../lib/router";
 import { Action, Change, FormDialog } from "../ui/dialog";
 import { Field, type Values } from "../ui/fields";
-import { Card, Empty, Loaded, Notice, Page, Prose, State } from "../ui/layout";
+import { Badge, Card, Empty, Loaded, Notice, Page, Prose, State } from "../ui/layout";
 import { amount, type Column, link, Table, text } from "../ui/table";
+import { type ConnectorOffsets, Offsets } from "./connector-offsets";
 
 type Config = Record<string, string>;
 
@@ -86,16 +87,24 @@ function CreateDialog() {
     const given = ["topics", ...settings.map((it) => it.name)]
       .map((name) => [name, values(name)])
       .filter(([, value]) => value);
-    const name = values("name");
+    const name = values("name").trim();
     const config = {
       "connector.class": chosen,
       ...Object.fromEntries(given),
       ...parseConfig(values("pasted")),
       name,
     };
-    await request("POST", "connectors", { name, config });
-    navigate(url`#/connectors/${name}`);
-    return "Created the connector";
+    // Offsets outlive their connector, and would make this one skip what that one has read.
+    await request("POST", "connectors", { name, config, initial_state: "STOPPED" });
+    const path = url`connectors/${name}`;
+    const inherits = await request<ConnectorOffsets>("GET", `${path}/offsets`).then(
+      (it) => it.offsets.length > 0,
+      // Its tasks report why the offsets cannot be read.
+      () => false,
+    );
+    if (!inherits) await request("PUT", `${path}/resume`);
+    navigate(`#/${path}${inherits ? "?inherits=true" : ""}`);
+    return inherits ? "Created the connector, and left it stopped" : "Created the connector";
   };
   return (
     <FormDialog title="Create a connector" submit="Create" run={run}>
@@ -144,9 +153,14 @@ const CONNECTORS: Column<Connector>[] = [
   text(
     "State",
     (it) => stateOf(it.status),
-    (it) => <State of={stateOf(it.status)} />,
+    ({ status }) => (
+      <>
+        <State of={stateOf(status)} />{" "}
+        {status.tasks.some((it) => it.warning) && <Badge tone="warn">Warning</Badge>}
+      </>
+    ),
   ),
-  text("Type", (it) => sentence(it.status.type)),
+  text("Type", (it) => capital(it.status.type)),
   text("Class", (it) => shortName(it.info.config["connector.class"])),
   amount("Tasks", (it) => it.status.tasks.length),
   amount("Records", (it) => sum(it.status.tasks.map((task) => task.records ?? 0))),
@@ -225,6 +239,14 @@ export function ConnectorsPage() {
 function Controls({ status: { name, connector } }: { status: Status }) {
   const send = (method: string, action: string) => () =>
     request(method, url`connectors/${name}` + action);
+  const remove = async (values: Values) => {
+    if (values("offsets") === "delete") {
+      await send("PUT", "/stop")();
+      await send("DELETE", "/resources")();
+      await send("DELETE", "/offsets")();
+    }
+    await send("DELETE", "")();
+  };
   return (
     <>
       <Change
@@ -234,14 +256,17 @@ function Controls({ status: { name, connector } }: { status: Status }) {
         title={`Delete ${name}?`}
         danger
         typed={name}
-        run={send("DELETE", "")}
+        run={remove}
         done="Deleted the connector"
         next="#/connectors"
       >
-        <p>
-          Its configuration is deleted for good. Its topics stay, and so does a PostgreSQL
-          replication slot, which holds WAL until you drop it.
-        </p>
+        <p>Its configuration is deleted for good. Its topics stay.</p>
+        <Field
+          label="Its offsets and PostgreSQL replication slot"
+          name="offsets"
+          options={{ keep: "Keep them", delete: "Delete them" }}
+          hint="If they are kept, a new connector with this name continues where this one has stopped, and the slot holds WAL until then."
+        />
       </Change>
       <Change
         label="Restart"
@@ -297,6 +322,7 @@ export function ConnectorPage({ name }: { name: string }) {
   const path = url`connectors/${name}`;
   const status = useResource<Status>(`${path}/status`, 2000);
   const config = useResource<Config>(`${path}/config`);
+  const { inherits } = useParams();
   const topics =
     Object.values(useResource<Record<string, { topics: string[] }>>(`${path}/topics`).data ?? {})[0]
       ?.topics ?? [];
@@ -327,8 +353,14 @@ export function ConnectorPage({ name }: { name: string }) {
       actions={status.data && <Controls status={status.data} />}
     >
       <Loaded from={status}>
-        {({ connector, tasks }) => (
+        {({ connector, tasks, type }) => (
           <>
+            {inherits && connector.state === "STOPPED" && (
+              <Notice tone="warn">
+                An earlier connector with this name has left offsets. Resume to continue from them,
+                or first {type === "sink" ? "reset" : "delete"} them below.
+              </Notice>
+            )}
             {[...new Set([connector.trace, ...tasks.flatMap((it) => [it.trace, it.warning])])].map(
               (trace) =>
                 trace && (
@@ -340,6 +372,12 @@ export function ConnectorPage({ name }: { name: string }) {
             <Card title="Tasks">
               <Table name="tasks" rows={tasks} columns={TASKS} />
             </Card>
+            <Offsets
+              key={connector.state}
+              name={name}
+              isSink={type === "sink"}
+              topics={[...topics, ...names(config.data?.topics ?? "")]}
+            />
             {topics.length > 0 && (
               <Card>
                 <Table

@@ -1,25 +1,17 @@
-// One group, and the reset of its offsets.
-import { Repeat, RotateCcw, Trash2, Users } from "lucide-preact";
-import { useState } from "preact/hooks";
+// One group.
+import { RotateCcw, Trash2, Users } from "lucide-preact";
 import { request, useResource } from "../lib/api";
-import { count, counted, duration, numbers, sentence, UNKNOWN } from "../lib/format";
-import { url } from "../lib/router";
-import type {
-  Group,
-  GroupMember,
-  GroupPartition,
-  NewOffset,
-  NewOffsets,
-  Queue,
-  Timeline,
-} from "../lib/types";
+import { capital, count, duration, UNKNOWN } from "../lib/format";
+import { query, url } from "../lib/router";
+import type { Group, GroupMember, GroupPartition, Queue, Timeline } from "../lib/types";
 import { Charts } from "../ui/charts";
-import { Action, Change, PreviewDialog } from "../ui/dialog";
-import { Check, Field, type Values } from "../ui/fields";
+import { Action, Change } from "../ui/dialog";
+import { ignoring } from "../ui/fields";
 import { Card, Empty, Loaded, Notice, Page, State, Stats, Tabs } from "../ui/layout";
 import { actions, amount, type Column, figure, link, Table, text } from "../ui/table";
 import { catchUp, lagOf } from "./groups";
-import { RedriveDialog, redrivenGroup } from "./redrive";
+import { Redrive, redrivenGroup } from "./redrive";
+import { ResetDialog } from "./reset";
 import { Settings } from "./settings";
 
 /** The settings that apply to each type of group. A classic group has none. */
@@ -29,89 +21,20 @@ const SETTINGS: Record<string, RegExp> = {
   streams: /^streams\./,
 };
 
-const TARGETS = {
-  earliest: "The earliest offset",
-  latest: "The latest offset",
-  timestamp: "A point in time",
-  offset: "An offset",
-  shift: "The current offset ± N",
-};
-
-function effect({ current, offset }: NewOffset): string {
-  if (current == null) return "First offset";
-  const by = BigInt(offset) - BigInt(current);
-  if (by === 0n) return "Unchanged";
-  return by > 0n ? `Skips ${count(by)}` : `Reads ${count(-by)} again`;
-}
-
-const PREVIEW: Column<NewOffset>[] = [
-  text("Topic", (it) => it.topic),
-  figure("Partition", (it) => it.partition),
-  figure("Current", (it) => it.current),
-  figure("New", (it) => it.offset),
-  figure("Effect", effect),
-];
-
-function ResetDialog({ group, only }: { group: Group; only?: GroupPartition }) {
-  const [target, setTarget] = useState("earliest");
-  const path = url`api/groups/${group.id}/offsets`;
-  const plan = async (values: Values) => {
-    const value = target === "timestamp" ? String(Date.parse(values("value"))) : values("value");
-    const { offsets } = await request<NewOffsets>("POST", `${path}/plan`, {
-      topic: values("topic") || null,
-      partitions: values("partitions") ? numbers(values("partitions")) : null,
-      to: value ? { [target]: value } : target,
-    });
-    if (offsets.length === 0) throw new Error("the group has no offset in these partitions");
-    return offsets;
-  };
-  const apply = async (offsets: NewOffset[]) => {
-    await request("PUT", path, { offsets });
-    return `Reset ${counted(offsets.length, "offset")}`;
-  };
-  const topics = { "": "All topics", ...Object.fromEntries(group.topics.map((it) => [it, it])) };
+function GroupReset({ group, only }: { group: Group; only?: GroupPartition }) {
   return (
-    <PreviewDialog
-      title={`Reset the offsets of ${group.id}`}
-      submit="Reset"
-      danger
-      plan={plan}
-      apply={apply}
-      show={(rows) => (
-        <Card>
-          <Table name="preview" rows={rows} columns={PREVIEW} />
-        </Card>
-      )}
+    <ResetDialog
+      name={group.id}
+      path={url`api/groups/${group.id}`}
+      topics={group.topics}
+      only={only}
     >
-      {group.member_count > 0 && (
-        <Notice tone="warn">
-          The group has {counted(group.member_count, "member")}. You can preview a reset, but must
-          stop the consumers to apply it.
-        </Notice>
-      )}
       {group.queue && (
         <Notice tone="info">
           A reset forgets which records are finished: all from the new offset on are delivered.
         </Notice>
       )}
-      <div class="fields">
-        <Field label="Topic" name="topic" options={topics} initial={only?.topic ?? ""} />
-        <Field
-          label="Partitions"
-          name="partitions"
-          placeholder="All, or a list such as 0, 2"
-          initial={only?.partition.toString()}
-        />
-      </div>
-      <div class="fields">
-        <Field label="Move to" name="target" options={TARGETS} onChange={setTarget} />
-        {target === "timestamp" && (
-          <Field label="Local time" name="value" type="datetime-local" required />
-        )}
-        {target === "offset" && <Field label="Offset" name="value" required />}
-        {target === "shift" && <Field label="Shift by" name="value" placeholder="-100" required />}
-      </div>
-    </PreviewDialog>
+    </ResetDialog>
   );
 }
 
@@ -147,7 +70,7 @@ function Assignments({ group }: { group: Group }) {
     amount(group.queue ? "Oldest" : "Behind by", (it) => it.lag_seconds, duration),
     actions((it) => (
       <Action label="Reset" needs={["group", "Read"]}>
-        <ResetDialog group={group} only={it} />
+        <GroupReset group={group} only={it} />
       </Action>
     )),
   ];
@@ -198,9 +121,7 @@ export function GroupPage({ id, tab }: { id: string; tab: string }) {
         icon={Trash2}
         title={`Delete ${id}?`}
         danger
-        run={(values) =>
-          request("DELETE", values("repeat") ? `${path}?ignore=redrive-position` : path)
-        }
+        run={(values) => request("DELETE", path + query(ignoring(values)))}
         done="Deleted the group"
         next="#/groups"
       >
@@ -208,15 +129,10 @@ export function GroupPage({ id, tab }: { id: string; tab: string }) {
           Its offsets are deleted for good. Its next consumer starts where{" "}
           <code>{group.data.queue && "share."}auto.offset.reset</code> says.
         </p>
-        {owner && (
-          <Check label={`Make the redriven records of ${owner} dead letters again`} name="repeat" />
-        )}
       </Change>
-      <Action label="Redrive" icon={Repeat}>
-        <RedriveDialog group={group.data} />
-      </Action>
+      <Redrive group={group.data} />
       <Action label="Reset offsets" needs={["group", "Read"]} icon={RotateCcw} primary>
-        <ResetDialog group={group.data} />
+        <GroupReset group={group.data} />
       </Action>
     </>
   );
@@ -248,7 +164,7 @@ export function GroupPage({ id, tab }: { id: string; tab: string }) {
             )}
             <Stats
               of={{
-                Type: sentence(it.type),
+                Type: capital(it.type),
                 ...(it.queue
                   ? queueFigures(it, it.queue)
                   : {

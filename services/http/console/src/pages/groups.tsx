@@ -1,7 +1,7 @@
 // The list of groups of all types.
 import { Plus, Users } from "lucide-preact";
 import { request, useResource } from "../lib/api";
-import { count, duration, own, pairs, sentence, UNKNOWN } from "../lib/format";
+import { capital, count, duration, own, pairs, UNKNOWN } from "../lib/format";
 import { navigate, url } from "../lib/router";
 import type { CreatedQueue, GroupSummary, Timeline } from "../lib/types";
 import { Change } from "../ui/dialog";
@@ -36,7 +36,7 @@ export function groupColumns(history?: Timeline): Column<GroupSummary>[] {
       (it) => it.id,
       (it) => url`#/groups/${it.id}`,
     ),
-    text("Type", (it) => sentence(it.type)),
+    text("Type", (it) => capital(it.type)),
     text(
       "State",
       (it) => it.state,
@@ -92,8 +92,8 @@ export function GroupList({ topic }: { topic?: string }) {
 
 async function createQueue(values: Values): Promise<void> {
   const { group } = await request<CreatedQueue>("POST", "api/queues", {
-    topic: values("topic"),
-    group: values("group") || null,
+    topic: values("topic").trim(),
+    group: values("group").trim() || null,
     partitions: values("partitions") ? Number(values("partitions")) : null,
     settings: Object.fromEntries(pairs(values("settings"))),
   });

@@ -1,8 +1,8 @@
 // Logs in as one of the broker's users, or by single sign-on. The page's link is kept.
 import { useState } from "preact/hooks";
-import { request, session } from "../lib/api";
+import { loginError, request, session } from "../lib/api";
 import { sentence } from "../lib/format";
-import { beginSignOn, loginError, reportLoginError } from "../lib/sign-on";
+import { beginSignOn, reportLoginError } from "../lib/sign-on";
 import { useStore } from "../lib/store";
 import type { Session } from "../lib/types";
 import { Field } from "../ui/fields";

@@ -3,11 +3,11 @@ import { Download } from "lucide-preact";
 import { useState } from "preact/hooks";
 import { refresh, request, useResource } from "../lib/api";
 import { names, sentence } from "../lib/format";
-import { url } from "../lib/router";
+import { query, url } from "../lib/router";
 import type { AddedUser, UserSetup } from "../lib/types";
 import { CopyButton } from "../ui/code";
 import { dialog, FormDialog, Modal } from "../ui/dialog";
-import { Field, type Values } from "../ui/fields";
+import { Field, ignoring, type Values } from "../ui/fields";
 import { Loaded, Notice, Prose } from "../ui/layout";
 
 function purpose(file: string): string {
@@ -17,7 +17,8 @@ function purpose(file: string): string {
 
 function Credentials({ title, user }: { title: string; user: AddedUser }) {
   return (
-    <Modal title={title}>
+    // The password is shown only this once.
+    <Modal title={title} onEscape={() => {}}>
       <form
         onSubmit={(event) => {
           event.preventDefault();
@@ -124,7 +125,8 @@ export function NewUserDialog({ hasAcls }: { hasAcls: boolean }) {
       },
       ...clientSetup(values),
     };
-    setAdded(await request<AddedUser>("POST", url`api/users/${values("name")}`, setup));
+    const path = url`api/users/${values("name").trim()}` + query(ignoring(values));
+    setAdded(await request<AddedUser>("POST", path, setup));
     refresh();
     return undefined;
   };

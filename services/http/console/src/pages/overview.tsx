@@ -1,7 +1,7 @@
 // The state of the cluster at a glance.
 import { CircleCheck } from "lucide-preact";
 import { type Resource, useResource } from "../lib/api";
-import { bytes, count, duration, own, sentence, sum, time, UNKNOWN } from "../lib/format";
+import { bytes, capital, count, duration, own, sentence, sum, time, UNKNOWN } from "../lib/format";
 import type {
   Assessment,
   BucketStatus,
@@ -51,7 +51,7 @@ function Findings() {
               )}
               {findings.map((it, index) => (
                 <li key={index}>
-                  <Badge tone={own(TONES, it.severity) ?? "info"}>{sentence(it.severity)}</Badge>
+                  <Badge tone={own(TONES, it.severity) ?? "info"}>{capital(it.severity)}</Badge>
                   <div>
                     <strong>{it.place}</strong>: {it.what}
                     <p class="muted">
@@ -147,7 +147,10 @@ export function OverviewPage({ cluster }: { cluster: Resource<Assessment> }) {
       />
       {cluster.data && <Bucket />}
       <Charts from={history} />
-      {cluster.error?.status !== 403 && <Findings />}
+      {/* The checks run again at once when the banner changes, so that the two agree. */}
+      {cluster.error?.status !== 403 && (cluster.data || cluster.error) && (
+        <Findings key={`${current?.status} ${current?.problems.length}`} />
+      )}
       <div class="columns">
         <Card title="Busiest topics" actions={<a href="#/topics">All topics</a>}>
           <Loaded from={{ ...topics, data: listed }}>

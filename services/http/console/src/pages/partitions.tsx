@@ -3,10 +3,10 @@ import { Plus, Shuffle } from "lucide-preact";
 import { request } from "../lib/api";
 import { bytes, counted, numbers } from "../lib/format";
 import { ADMINISTER } from "../lib/rights";
-import { url } from "../lib/router";
+import { query, url } from "../lib/router";
 import type { Move, Moves, Topic, TopicPartitionState } from "../lib/types";
 import { Action, Change, PreviewDialog } from "../ui/dialog";
-import { Field, type Values } from "../ui/fields";
+import { Field, ignoring, type Values } from "../ui/fields";
 import { Badge, Card, Notice, State } from "../ui/layout";
 import { actions, amount, type Column, figure, link, Table, text } from "../ui/table";
 
@@ -77,9 +77,11 @@ function MoveDialog({
   topic: string;
   of: TopicPartitionState;
 }) {
-  const plan = async (values: Values) => [
-    { topic, partition, current: replicas, replicas: numbers(values("brokers")) },
-  ];
+  const plan = async (values: Values) => {
+    const { partitions } = await request<Topic>("GET", url`api/topics/${topic}`);
+    const current = partitions.find((it) => it.partition === partition)?.replicas;
+    return [{ topic, partition, current, replicas: numbers(values("brokers")) }];
+  };
   return (
     <PreviewDialog
       title={`Move ${topic}-${partition}`}
@@ -140,7 +142,9 @@ export function Partitions({ topic: { name, partitions } }: { topic: Topic }) {
     )),
   ];
   const grow = (values: Values) =>
-    request("PATCH", url`api/topics/${name}`, { partitions: Number(values("total")) });
+    request("PATCH", url`api/topics/${name}` + query(ignoring(values)), {
+      partitions: Number(values("total")),
+    });
   const tools = (
     <>
       <Action label="Reassign" needs={ADMINISTER} icon={Shuffle}>

@@ -1,9 +1,11 @@
 // The dialog that queues the dead letters of a group again.
-import { request } from "../lib/api";
+import { Repeat } from "lucide-preact";
+import { request, useResource } from "../lib/api";
 import { count, counted, sentence } from "../lib/format";
-import { url } from "../lib/router";
-import type { Group, Redriven, RedriveRequest } from "../lib/types";
-import { PreviewDialog } from "../ui/dialog";
+import { PageRights } from "../lib/rights";
+import { query, url } from "../lib/router";
+import type { Group, Redriven, RedriveRequest, Rights } from "../lib/types";
+import { Action, PreviewDialog } from "../ui/dialog";
 import { Check, Field, type Values } from "../ui/fields";
 import { Notice } from "../ui/layout";
 
@@ -34,7 +36,7 @@ function show({ preview }: Plan) {
   );
 }
 
-export function RedriveDialog({ group }: { group: Group }) {
+function RedriveDialog({ group }: { group: Group }) {
   const send = (body: RedriveRequest) =>
     request<Redriven>("POST", url`api/groups/${group.id}/redrive`, body);
   const plan = async (values: Values) => {
@@ -52,8 +54,8 @@ export function RedriveDialog({ group }: { group: Group }) {
       throw new Error("no dead letter is left to redrive");
     return { body, preview };
   };
-  const apply = async ({ body }: Plan) => {
-    const done = await send(body);
+  const apply = async ({ body, preview }: Plan) => {
+    const done = await send({ ...body, ranges: preview.ranges });
     const notes = [...(done.interrupted ? ["redrive again for the rest"] : []), ...done.warnings];
     return [`Redrove ${counted(total(done), "record")}`, ...notes.map(sentence)].join(". ");
   };
@@ -80,6 +82,23 @@ export function RedriveDialog({ group }: { group: Group }) {
       </div>
       <Check label="Skip dead letters whose source is deleted or not allowed" name="skip" />
     </PreviewDialog>
+  );
+}
+
+/** A redrive reads the dead letters, and commits its position to a group of its own. */
+export function Redrive({ group }: { group: Group }) {
+  const topic = group.queue?.dead_letter_topic ?? "";
+  const rights = useResource<Rights>(
+    `api/rights${query({ topic, group: `${group.id}.redrive` })}`,
+    30_000,
+  );
+  if (topic && rights.data && !rights.data.topic.includes("Read")) return null;
+  return (
+    <PageRights.Provider value={rights}>
+      <Action label="Redrive" needs={["group", "Read"]} icon={Repeat}>
+        <RedriveDialog group={group} />
+      </Action>
+    </PageRights.Provider>
   );
 }
 

@@ -1,6 +1,6 @@
 // The schema registry, through Confluent's routes.
 import { Braces, Plus, Settings2, Trash2 } from "lucide-preact";
-import { request, useResource } from "../lib/api";
+import { asError, request, useResource } from "../lib/api";
 import { UNKNOWN } from "../lib/format";
 import { indent } from "../lib/json";
 import { navigate, setParams, url, useParams } from "../lib/router";
@@ -45,12 +45,22 @@ function source(version: Version): string {
 
 function Register({ base }: { base?: Version }) {
   const run = async (values: Values) => {
-    const subject = base?.subject ?? values("subject");
-    await request("POST", url`subjects/${subject}/versions`, {
+    const subject = base?.subject ?? values("subject").trim();
+    const path = url`subjects/${subject}/versions`;
+    const earlier = await request<number[]>("GET", path).catch((thrown): number[] => {
+      if (asError(thrown).status === 404) return [];
+      throw thrown;
+    });
+    const { version } = await request<Version>("POST", path, {
       schema: values("schema"),
       schemaType: values("format"),
       references: JSON.parse(values("references") || "[]"),
     });
+    // The registry responds to a schema that the subject has with that version.
+    if (earlier.includes(version))
+      throw new Error(
+        `nothing was registered: this is already version ${version}, and the latest is still version ${earlier.at(-1)}`,
+      );
     navigate(url`#/schemas/${subject}`);
   };
   return (
@@ -78,21 +88,34 @@ function Register({ base }: { base?: Version }) {
   );
 }
 
-function Compatibility({ path, title, config }: { path: string; title: string; config?: Config }) {
-  return config ? (
+interface CompatibilityProps {
+  path: string;
+  title: string;
+  /** The level that is set at `path`. It is empty if the default applies, and unknown at first. */
+  level?: string;
+  hasDefault?: boolean;
+}
+
+function Compatibility({ path, title, level, hasDefault }: CompatibilityProps) {
+  const run = async (values: Values) => {
+    if (values("level")) await request("PUT", path, { compatibility: values("level") });
+    else if (level) await request("DELETE", path);
+  };
+  const levels = Object.fromEntries(LEVELS.map((it) => [it, it]));
+  return level !== undefined ? (
     <Change
       label={title}
       submit="Save"
       icon={Settings2}
       title={title}
-      run={(values) => request("PUT", path, { compatibility: values("level") })}
+      run={run}
       done="Changed the compatibility"
     >
       <Field
         label="Level"
         name="level"
-        options={LEVELS}
-        initial={config.compatibilityLevel}
+        options={hasDefault ? { "": "The default, for all settings", ...levels } : levels}
+        initial={level}
         hint="Backward: a new schema reads old records. Forward: the old schema reads new records. Transitive: checked against all versions."
       />
     </Change>
@@ -134,7 +157,11 @@ export function SchemasPage() {
       title="Schemas"
       actions={
         <>
-          <Compatibility path="config" title="Default compatibility" config={config} />
+          <Compatibility
+            path="config"
+            title="Default compatibility"
+            level={config?.compatibilityLevel}
+          />
           <Register />
         </>
       }
@@ -167,6 +194,8 @@ export function SubjectPage({ subject }: { subject: string }) {
   const versions = useResource<number[]>(`${path}/versions`, 15_000).data?.toReversed() ?? [];
   const loaded = useResource<Version>(path + url`/versions/${version}`, 15_000);
   const config = useResource<Config>(url`config/${subject}?defaultToGlobal=true`, 0).data;
+  const own = useResource<Config>(url`config/${subject}`, 0);
+  const level = own.error?.status === 404 ? "" : own.data?.compatibilityLevel;
   const shown = loaded.data;
   const tools = shown && (
     <>
@@ -189,7 +218,7 @@ export function SubjectPage({ subject }: { subject: string }) {
           hint="This is a soft delete: existing records can still be decoded."
         />
       </Change>
-      <Compatibility path={url`config/${subject}`} title="Compatibility" config={config} />
+      <Compatibility path={url`config/${subject}`} title="Compatibility" level={level} hasDefault />
       <Register base={shown} />
     </>
   );
@@ -230,7 +259,12 @@ export function SubjectPage({ subject }: { subject: string }) {
           Format: shown ? formatOf(shown) : UNKNOWN,
           "Schema id": shown?.id ?? UNKNOWN,
           Versions: versions.length || UNKNOWN,
-          Compatibility: config?.compatibilityLevel ?? UNKNOWN,
+          Compatibility: (
+            <>
+              {config?.compatibilityLevel ?? UNKNOWN}
+              {config && level === "" && <small> by default</small>}
+            </>
+          ),
         }}
       />
       <Card title="Definition" actions={versions.length > 0 && choices}>

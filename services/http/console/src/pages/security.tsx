@@ -4,10 +4,10 @@ import { useState } from "preact/hooks";
 import { request, session, useResource } from "../lib/api";
 import { counted } from "../lib/format";
 import { ADMINISTER } from "../lib/rights";
-import { url, useParams } from "../lib/router";
+import { query, url, useParams } from "../lib/router";
 import type { AclEntry, AclList, DeletedUser, User } from "../lib/types";
 import { Action, Change, FormDialog } from "../ui/dialog";
-import { Check, Field, type Values } from "../ui/fields";
+import { Check, Field, ignoring, type Values } from "../ui/fields";
 import { Badge, Card, Empty, Loaded, Notice, Page, State } from "../ui/layout";
 import { actions, type Column, link, Table, text } from "../ui/table";
 import { NewFilesDialog, NewUserDialog } from "./new-user";
@@ -45,7 +45,7 @@ function AclDialog({ existing }: { existing: AclList }) {
           resource_name: kind === "Cluster" ? "kafka-cluster" : values("name"),
         }),
       );
-    await request("POST", "api/acls", { acls });
+    await request("POST", `api/acls${query(ignoring(values))}`, { acls });
     return `Added ${counted(acls.length, "ACL")}`;
   };
   return (
@@ -113,7 +113,9 @@ function AclTable({ list }: { list: AclList }) {
         needs={ADMINISTER}
         title="Remove this ACL?"
         danger
-        run={() => request("POST", "api/acls/delete", { acls: [it] })}
+        run={(values) =>
+          request("POST", `api/acls/delete${query(ignoring(values))}`, { acls: [it] })
+        }
         done="Removed the ACL"
       >
         <p>
@@ -154,8 +156,9 @@ function Password() {
 
 function userActions({ name }: User) {
   const path = url`api/users/${name}`;
-  const remove = async () => {
-    const kept = (await request<DeletedUser>("DELETE", path)).kept_acls.length;
+  const remove = async (values: Values) => {
+    const kept = (await request<DeletedUser>("DELETE", path + query(ignoring(values)))).kept_acls
+      .length;
     return kept ? `Deleted the user, and kept ${counted(kept, "ACL")}` : "Deleted the user";
   };
   return (

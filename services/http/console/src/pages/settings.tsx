@@ -1,6 +1,6 @@
 // The settings of a topic, a group or a broker.
 import { request, useResource } from "../lib/api";
-import { bytes, duration, sentence, UNKNOWN } from "../lib/format";
+import { bytes, micros, sentence, UNKNOWN } from "../lib/format";
 import { useParams } from "../lib/router";
 import type { Setting } from "../lib/types";
 import { Change } from "../ui/dialog";
@@ -30,8 +30,8 @@ interface Props {
 
 function inUnits({ name, value }: Setting): string {
   const number = Number(value);
-  if (!Number.isSafeInteger(number) || number < 1000) return "";
-  if (name.endsWith(".ms")) return `(${duration(number / 1000)})`;
+  if (!Number.isSafeInteger(number) || number <= 0) return "";
+  if (name.endsWith(".ms")) return `(${micros(number * 1000)})`;
   return name.endsWith(".bytes") ? `(${bytes(number)})` : "";
 }
 

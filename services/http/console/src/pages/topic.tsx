@@ -6,7 +6,6 @@ import { url } from "../lib/router";
 import type { Timeline, Topic } from "../lib/types";
 import { Charts } from "../ui/charts";
 import { Action, Change } from "../ui/dialog";
-import { Check } from "../ui/fields";
 import { Loaded, Notice, Page, State, Stats, Tabs } from "../ui/layout";
 import { GroupList } from "./groups";
 import { Partitions } from "./partitions";
@@ -14,6 +13,7 @@ import { Records } from "./records/list";
 import { ProduceDialog } from "./records/produce";
 import { Settings } from "./settings";
 import { healthOf, rateOf } from "./topics";
+import { TrimDialog } from "./trim";
 
 export function TopicPage({ name, tab }: { name: string; tab: string }) {
   const path = url`api/topics/${name}`;
@@ -21,24 +21,9 @@ export function TopicPage({ name, tab }: { name: string; tab: string }) {
   const history = useResource<Timeline>(url`api/history?topic=${name}`);
   const actions = (
     <>
-      <Change
-        label="Delete records"
-        needs={["topic", "Delete"]}
-        icon={Eraser}
-        title={`Delete all records of ${name}?`}
-        danger
-        typed={name}
-        run={(values) =>
-          request("DELETE", `${path}/records${values("purge") ? "?ignore=waiting-jobs" : ""}`)
-        }
-        done="Deleted the records"
-      >
-        <p>
-          Every record is deleted for good, whatever the search shows. The topic and its settings
-          stay.
-        </p>
-        <Check label="Also delete waiting jobs and dead letters" name="purge" />
-      </Change>
+      <Action label="Delete records" needs={["topic", "Delete"]} icon={Eraser}>
+        <TrimDialog topic={name} />
+      </Action>
       <Change
         label="Delete topic"
         needs={["topic", "Delete"]}

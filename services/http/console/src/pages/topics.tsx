@@ -54,13 +54,14 @@ async function create(values: Values): Promise<void> {
   const number = (name: string) => (values(name) ? Number(values(name)) : null);
   const settings = Object.fromEntries(pairs(values("settings")));
   if (values("policy")) settings["cleanup.policy"] = values("policy");
+  const name = values("name").trim();
   await request("POST", "api/topics", {
-    name: values("name"),
+    name,
     partitions: number("partitions"),
     replication_factor: number("replicas"),
     settings,
   });
-  navigate(url`#/topics/${values("name")}`);
+  navigate(url`#/topics/${name}`);
 }
 
 export function TopicsPage() {

@@ -3,7 +3,7 @@ import { ChartLine } from "lucide-preact";
 import { useLayoutEffect, useRef, useState } from "preact/hooks";
 import uPlot from "uplot";
 import type { Resource } from "../lib/api";
-import { compact, time } from "../lib/format";
+import { compact, counted, time } from "../lib/format";
 import type { Timeline } from "../lib/types";
 import { Card, Empty, Loaded, Notice } from "./layout";
 
@@ -75,6 +75,13 @@ function Chart({ title, lines, data }: { title: string; lines: Line[]; data: Tim
     () => plot.current?.setData([data.time_ms, ...lines.map((line) => data[line])]),
     [data],
   );
+  const figure = (line: Line) => {
+    const value = data[line].at(cursor ?? -1);
+    const omitted = line === "lag" && value != null && data.uncommitted.at(cursor ?? -1);
+    if (!omitted) return compact(value);
+    const why = `Without ${counted(omitted, "partition")} in which no offset is committed`;
+    return <abbr title={why}>{compact(value)}+</abbr>;
+  };
   const legend = (
     <>
       {cursor !== undefined && (
@@ -83,7 +90,7 @@ function Chart({ title, lines, data }: { title: string; lines: Line[]; data: Tim
       {lines.map((line) => (
         <span key={line} class="legend">
           <i class="dot" style={{ color: COLOURS[line] }} />
-          {line} <b>{compact(data[line].at(cursor ?? -1))}</b>
+          {line} <b>{figure(line)}</b>
         </span>
       ))}
     </>

@@ -7,8 +7,10 @@ import { asError, refresh, session } from "../lib/api";
 import { sentence } from "../lib/format";
 import { type Right, useRight } from "../lib/rights";
 import { Store, useStore } from "../lib/store";
-import { Field, type Values, valuesOf } from "./fields";
+import { Check, Field, type Values, valuesOf } from "./fields";
 import { Notice, Prose } from "./layout";
+
+const CONFLICT = 409;
 
 export const dialog = new Store<Children>(null);
 export const toast = new Store("");
@@ -37,11 +39,12 @@ export function Overlays() {
 
 export function Modal({
   title,
-  busy,
+  onEscape,
   children,
 }: {
   title: string;
-  busy?: boolean;
+  /** Replaces closing, which would lose something. */
+  onEscape?: () => void;
   children: Children;
 }) {
   const element = useRef<HTMLDialogElement>(null);
@@ -55,7 +58,13 @@ export function Modal({
     <dialog
       ref={element}
       aria-label={title}
-      onCancel={(event) => busy && event.preventDefault()}
+      // A browser lets a page prevent only the first `cancel` event, but every key press.
+      onKeyDown={(event) => {
+        if (event.key !== "Escape" || !onEscape) return;
+        event.preventDefault();
+        onEscape();
+      }}
+      onCancel={(event) => onEscape && event.preventDefault()}
       onClose={(event) => event.currentTarget.isConnected && dialog.set(null)}
     >
       {children}
@@ -67,16 +76,34 @@ export interface FormProps {
   title: string;
   submit: string;
   danger?: boolean;
+  /** It changes nothing, so it can be cancelled while it runs. */
+  safe?: boolean;
   /** A name that must be typed, before something is destroyed for good. */
   typed?: string;
   /** Returns the message for success, or nothing to keep the dialog open. */
   run: (values: Values, form: HTMLFormElement) => Promise<string | undefined>;
-  onInput?: () => void;
+  /** Gets the name of the edited control. */
+  onInput?: (values: Values, control: string | null) => void;
   children?: Children;
 }
 
-export function FormDialog({ title, submit, danger, typed, run, onInput, children }: FormProps) {
+/** The server ends its message with the name that overrides an obstacle. */
+const OBSTACLE = / \[([a-z-]+)\]$/;
+
+export function FormDialog(props: FormProps) {
+  const { title, submit, danger, safe, typed, run, onInput, children } = props;
   const [{ busy, error }, setState] = useState<{ busy?: boolean; error?: string }>({});
+  const [obstacles, setObstacles] = useState<string[]>([]);
+  const [isTyped, setTyped] = useState(false);
+  const edit = (control: Element, form: HTMLFormElement) => {
+    if (control.matches("textarea, input:not([type=checkbox])")) setTyped(true);
+    // An override is for the request that was refused, not for another.
+    if (!control.matches("[name=ignore], [name=typed]")) setObstacles([]);
+    onInput?.(valuesOf(form), control.getAttribute("name"));
+  };
+  const keepOpen = () =>
+    busy ||
+    setState({ error: "Escape would discard what you have typed. To do so, choose Cancel." });
   const send = async (form: HTMLFormElement) => {
     const values = valuesOf(form);
     if (typed !== undefined && values("typed") !== typed)
@@ -90,13 +117,16 @@ export function FormDialog({ title, submit, danger, typed, run, onInput, childre
       toast.set(message);
       refresh();
     } catch (thrown) {
-      setState({ error: asError(thrown).message });
+      const { message } = asError(thrown);
+      const obstacle = OBSTACLE.exec(message)?.[1];
+      if (obstacle) setObstacles([...new Set([...obstacles, obstacle])]);
+      setState({ error: message });
     }
   };
   return (
-    <Modal title={title} busy={busy}>
+    <Modal title={title} onEscape={busy || isTyped ? keepOpen : undefined}>
       <form
-        onInput={onInput}
+        onInput={(event) => edit(event.target as Element, event.currentTarget)}
         onSubmit={(event) => {
           event.preventDefault();
           if (!busy) void send(event.currentTarget);
@@ -115,14 +145,24 @@ export function FormDialog({ title, submit, danger, typed, run, onInput, childre
           </Notice>
         )}
         <footer class="card-foot">
+          {obstacles.map((it) => (
+            <Check key={it} label={`Do it anyway [${it}]`} name="ignore" value={it} />
+          ))}
           <div class="actions">
-            <button type="button" class="button" disabled={busy} onClick={() => dialog.set(null)}>
+            <button
+              type="button"
+              class="button"
+              disabled={busy && !safe}
+              onClick={() => dialog.set(null)}
+            >
               Cancel
             </button>
             <button
               type="submit"
               class={`button ${danger ? "danger" : "primary"}`}
               aria-disabled={busy}
+              // The second half of a double click must not confirm a preview that nobody has read.
+              onClick={(event) => event.detail > 1 && event.preventDefault()}
             >
               {busy ? "Working…" : submit}
             </button>
@@ -133,28 +173,39 @@ export function FormDialog({ title, submit, danger, typed, run, onInput, childre
   );
 }
 
-interface PreviewProps<T> extends Pick<FormProps, "title" | "submit" | "danger" | "children"> {
+interface PreviewProps<T> extends Omit<FormProps, "run" | "onInput"> {
   plan: (values: Values) => Promise<T>;
   show: (plan: T) => Children;
-  apply: (plan: T, form: HTMLFormElement) => Promise<string>;
+  apply: (plan: T, values: Values, form: HTMLFormElement) => Promise<string>;
 }
 
-/** A change in two steps. Any edit discards the preview, also one that is still being computed. */
+/**
+ * A change in two steps. Any edit discards the preview, also one that is still being computed. If
+ * the server finds that the preview no longer holds, the dialog shows a new one.
+ */
 export function PreviewDialog<T>({ plan, show, apply, children, ...props }: PreviewProps<T>) {
   const [edits, setEdits] = useState(0);
   const [preview, setPreview] = useState<{ edits: number; plan: T }>();
   const valid = preview?.edits === edits ? preview : undefined;
   const run = async (values: Values, form: HTMLFormElement) => {
-    if (valid) return apply(valid.plan, form).finally(() => setPreview(undefined));
-    setPreview({ edits, plan: await plan(values) });
+    const renew = async () => setPreview({ edits, plan: await plan(values) });
+    if (!valid) return void (await renew());
+    try {
+      return await apply(valid.plan, values, form);
+    } catch (thrown) {
+      setPreview(undefined);
+      if (asError(thrown).status === CONFLICT) await renew();
+      throw thrown;
+    }
   };
   return (
     <FormDialog
       title={props.title}
       submit={valid ? props.submit : "Preview"}
       danger={valid && props.danger}
+      typed={valid && props.typed}
       run={run}
-      onInput={() => setEdits(edits + 1)}
+      onInput={(_, control) => control !== "typed" && setEdits(edits + 1)}
     >
       {children}
       {valid && show(valid.plan)}

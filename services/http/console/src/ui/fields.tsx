@@ -1,12 +1,18 @@
 // Labelled form controls. The browser holds their values until the form is read.
 import type { ComponentChildren as Children } from "preact";
 import { useId } from "preact/hooks";
+import type { Params } from "../lib/router";
 
 export type Values = (name: string) => string;
 
 export function valuesOf(form: HTMLFormElement): Values {
   const data = new FormData(form);
   return (name) => data.getAll(name).join(",");
+}
+
+/** The query parameter that overrides the obstacles which the user has ticked in a dialog. */
+export function ignoring(values: Values): Params {
+  return { ignore: values("ignore") };
 }
 
 interface FieldProps {
@@ -60,7 +66,13 @@ export function Field({
       )}
       {rows && <textarea {...common} rows={rows} defaultValue={initial} />}
       {!choices && !rows && (
-        <input {...common} type={type as "text"} step={1} defaultValue={initial} />
+        <input
+          {...common}
+          type={type as "text"}
+          step={1}
+          min={type === "number" ? 0 : undefined}
+          defaultValue={initial}
+        />
       )}
       {hint && <small id={`${id}-hint`}>{hint}</small>}
     </div>

@@ -11,7 +11,7 @@ import {
 import { type ComponentChildren as Children, Fragment } from "preact";
 import { useEffect } from "preact/hooks";
 import type { Resource } from "../lib/api";
-import { sentence, time } from "../lib/format";
+import { capital, sentence, time } from "../lib/format";
 
 export type Tone = "good" | "warn" | "bad" | "info" | "plain";
 export type Link = [label: string, href: string];
@@ -78,7 +78,7 @@ export function Tabs(props: { base: string; tabs: string[]; current: string }) {
     <nav class="tabs" aria-label="Sections">
       {props.tabs.map((tab) => (
         <a key={tab} href={`${props.base}/${tab}`} aria-current={tab === props.current && "page"}>
-          {sentence(tab)}
+          {capital(tab)}
         </a>
       ))}
     </nav>
@@ -104,7 +104,7 @@ export function State({ of }: { of: string }) {
   return (
     <Badge tone={tone}>
       <i class="dot" />
-      {sentence(of.replace(/([a-z])([A-Z])/g, "$1 $2").toLowerCase())}
+      {capital(of.replace(/([a-z])([A-Z])/g, "$1 $2").toLowerCase())}
     </Badge>
   );
 }

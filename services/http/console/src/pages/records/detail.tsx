@@ -11,8 +11,8 @@ import { Action } from "../../ui/dialog";
 import { Badge, Card, Loaded, Notice, Page } from "../../ui/layout";
 import { type Column, Table } from "../../ui/table";
 import { ProduceDialog } from "./produce";
+import { ResendDialog } from "./resend";
 import { FORMAT_KEYS, pick } from "./search";
-import { ResendDialog } from "./transfer";
 
 const MAX_DUMP_BYTES = 65_536;
 

@@ -22,8 +22,9 @@ import { Action } from "../../ui/dialog";
 import { Badge, Card, Empty, Loaded, Notice } from "../../ui/layout";
 import { ChooseColumns, cell, useColumns } from "./columns";
 import { isJson, RecordDetail } from "./detail";
+import { ExportDialog, ImportDialog } from "./files";
+import { ResendDialog } from "./resend";
 import { FORMAT_KEYS, pick, SEARCH_KEYS, SearchForm, searchLink, TAIL_KEYS } from "./search";
-import { ExportDialog, ImportDialog, ResendDialog } from "./transfer";
 
 const MAX_TAIL_ROWS = 100;
 const TAIL_REDRAW_MS = 300;
@@ -193,8 +194,17 @@ function Results({ topic, params, cursor }: Props & { cursor: string }) {
                   <ImportDialog topic={topic} />
                 </Action>
                 {mayExport && (
-                  <Action label="Export" icon={Download} safe>
-                    <ExportDialog topic={topic} params={params} />
+                  <Action
+                    label={chosen.length ? `Export ${chosen.length}` : "Export"}
+                    icon={Download}
+                    safe
+                  >
+                    <ExportDialog
+                      topic={topic}
+                      params={params}
+                      chosen={chosen}
+                      snapshot={page.snapshot}
+                    />
                   </Action>
                 )}
               </div>
@@ -215,7 +225,7 @@ function Results({ topic, params, cursor }: Props & { cursor: string }) {
                 topic={topic}
                 params={params}
                 records={page.records}
-                selected={read_only ? undefined : selected}
+                selected={read_only && !mayExport ? undefined : selected}
                 onSelect={select}
               />
             ) : (

@@ -41,6 +41,11 @@ export function pick(params: Params, keys: string[]): Params {
   );
 }
 
+/** Copies go oldest first. A start offset selects other records in that order, so it keeps the page's. */
+export function sameRecords(params: Params): Params {
+  return params.offset ? { order: "newest", ...params } : params;
+}
+
 /** The link to another search, which keeps the chosen columns. */
 export function searchLink(params: Params): string {
   return withParams({ ...params, columns: route.value.params.columns ?? "" });
