@@ -20,7 +20,7 @@
 pub use ottla_connect::{
     Commits, Config, ConnectorStatus, Data, Epochs, Error, ErrorKind, Field, Offsets, Plugins,
     Problem, Progress, Record, Result, Schema, Setting, Sink, SinkRecord, Source, SourceContext,
-    State, TaskStatus, Text, Type, Value, View, Worker, WorkerBuilder, WorkerError,
+    State, StoredOffsets, TaskStatus, Text, Type, Value, View, Worker, WorkerBuilder, WorkerError,
 };
 use ottla_postgres::{PostgresSink, PostgresSource};
 

@@ -36,11 +36,11 @@ pub(crate) use misspelt::misspelt_protection;
 pub use plugin::Plugins;
 pub use secret::{SECRET_KEY, new_secret_key};
 pub use setting::{Properties, Setting};
-pub use sink::{Epochs, Offsets, Sink, SinkRecord};
+pub use sink::{Epochs, Offsets, Sink, SinkRecord, StoredOffsets};
 pub use source::{Commits, Source, SourceContext};
 pub use status::{Progress, State, TaskStatus};
 pub use verify::{Pipeline, Verification};
 pub use worker::{
-    ConnectorStatus, Creator, Host, OffsetEntry, Submission, Worker, WorkerBuilder, WorkerError,
-    merge_json, refused_connectors,
+    ConnectorStatus, Creator, Host, OffsetEntry, SinkPositions, Submission, Worker, WorkerBuilder,
+    WorkerError, merge_json, refused_connectors,
 };

@@ -7,13 +7,16 @@ use crate::builtin::{FileSink, FileSource, HttpSink};
 use crate::convert::is_class;
 use crate::sink::{self, AnySink, Call};
 use crate::task::{self, Task};
-use crate::{Config, Offsets, Problem, Setting, Sink, Source, convert, source, transform};
+use crate::{
+    Config, Offsets, Problem, Setting, Sink, Source, StoredOffsets, convert, source, transform,
+};
 
 #[derive(Clone, Copy)]
 pub(crate) enum Code {
     Source(source::Run),
     Sink {
         start: sink::Start,
+        stored_offsets: fn(&Config) -> Call<'_, StoredOffsets>,
         alter_offsets: for<'a> fn(&'a Config, Option<&'a Offsets>) -> Call<'a, ()>,
     },
 }
@@ -101,6 +104,7 @@ impl Plugins {
                 start: |config| {
                     Box::pin(async { Ok(Box::new(S::start(config).await?) as Box<dyn AnySink>) })
                 },
+                stored_offsets: |config| Box::pin(S::stored_offsets(config)),
                 alter_offsets: |config, offsets| Box::pin(S::alter_offsets(config, offsets)),
             },
         });

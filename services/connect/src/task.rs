@@ -17,6 +17,7 @@ use crate::{Config, Error, ErrorKind, Problem, Result, Setting};
 pub(crate) const STOP_GRACE: Duration = Duration::from_secs(3);
 pub(crate) const MAX_TASKS: u32 = 256;
 pub(crate) const DEAD_LETTERS: &str = "errors.deadletterqueue.topic.name";
+pub(crate) const GROUP: &str = "consumer.override.group.id";
 const DEAD_LETTER_REPLICAS: &str = "errors.deadletterqueue.topic.replication.factor";
 const CONTEXT_HEADERS: &str = "errors.deadletterqueue.context.headers.enable";
 
@@ -203,8 +204,7 @@ impl Task {
 
     /// The consumer group of a sink.
     pub(crate) fn group(&self) -> String {
-        let own = self.config.get("consumer.override.group.id").map(str::to_owned);
-        own.unwrap_or_else(|| format!("connect-{}", self.config.name()))
+        group_of(self.config.name(), self.config.get(GROUP))
     }
 
     pub(crate) fn consumer_config(&self) -> Result<ConsumerConfig, Problem> {
@@ -249,6 +249,11 @@ impl Task {
         }
         Ok(())
     }
+}
+
+/// The consumer group of the sink `name`, given its setting [`GROUP`].
+pub(crate) fn group_of(name: &str, setting: Option<&str>) -> String {
+    setting.map_or_else(|| format!("connect-{name}"), str::to_owned)
 }
 
 /// Creates a topic unless it exists.

@@ -88,6 +88,9 @@ pub(super) struct Checkpoint {
     /// The jobs that were dropped below this offset are no gap. It precedes the JSON.
     #[serde(skip)]
     pub(super) accepted_end: i64,
+    /// Whether a mirror or a tool has changed the offset, and kept its metadata.
+    #[serde(skip)]
+    pub(super) is_moved: bool,
     /// At most one of each kind.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub(super) warnings: Vec<Warning>,
@@ -98,8 +101,8 @@ impl Checkpoint {
     pub(super) fn read(commit: &OffsetAndMetadata) -> Option<Self> {
         let (_, metadata) = split_accepted_end(&commit.metadata);
         let mut checkpoint: Self = serde_json::from_str(metadata.strip_prefix(PREFIX)?).ok()?;
-        // A mirror or a tool has changed the offset, and kept its metadata.
-        if checkpoint.committed != commit.offset.0 {
+        checkpoint.is_moved = checkpoint.committed != commit.offset.0;
+        if checkpoint.is_moved {
             checkpoint.committed = commit.offset.0;
             checkpoint.offset = commit.offset.0;
             checkpoint.stored = None;

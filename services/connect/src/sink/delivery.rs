@@ -4,11 +4,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use ottla_client::task::dead_letter;
-use ottla_client::{ConsumerRecord, Header, NewRecord, Offset, Producer, TopicPartition};
+use ottla_client::{Consumer, ConsumerRecord, Header, NewRecord, Offset, Producer, TopicPartition};
 use tokio::time::Instant;
 
 use super::checkpoint::StoredPosition;
-use super::{AnySink, Epochs, Offsets, SinkRecord, TopicIds};
+use super::{AnySink, Epochs, Offsets, SinkRecord, TopicIds, topics};
 use crate::task::{Stages, Task, ensure_topic};
 use crate::{Data, Error, ErrorKind, Record, Result, Text, Value};
 
@@ -36,6 +36,8 @@ pub(super) struct Delivery<'a> {
     pub(super) ids: TopicIds,
     /// What the status says about the positions.
     pub(super) warning: Option<String>,
+    /// What it says about topics that do not exist.
+    missing_topics: Option<String>,
     stages: Stages,
     /// Whether neither the sink nor a transform reads keys and headers.
     needs_only_values: bool,
@@ -65,6 +67,7 @@ impl<'a> Delivery<'a> {
             sink,
             ids: TopicIds::default(),
             warning: None,
+            missing_topics: None,
             stages: task.stages()?,
             dead_letters,
             topic: Text::default(),
@@ -164,10 +167,23 @@ impl<'a> Delivery<'a> {
     }
 
     pub(super) fn show_warnings(&self) {
-        match (self.warning.as_deref(), self.sink.status_warning()) {
-            (Some(own), Some(of_sink)) => self.task.warn(Some(&format!("{own}\n{of_sink}"))),
-            (own, of_sink) => self.task.warn(own.or(of_sink)),
+        let all =
+            [self.warning.as_deref(), self.missing_topics.as_deref(), self.sink.status_warning()];
+        let text = Vec::from_iter(all.into_iter().flatten()).join("\n");
+        self.task.warn(Some(text.as_str()).filter(|it| !it.is_empty()));
+    }
+
+    /// Updates the warning about missing topics.
+    pub(super) async fn look_for_topics(&mut self, consumer: &Consumer) {
+        let missing = topics::missing(self.task, consumer).await;
+        if missing != self.missing_topics {
+            self.missing_topics = missing;
+            self.show_warnings();
         }
+    }
+
+    pub(super) fn lacks_topics(&self) -> bool {
+        self.missing_topics.is_some()
     }
 
     async fn convert(&mut self, raw: &ConsumerRecord) -> Result<Option<SinkRecord>, Failure> {

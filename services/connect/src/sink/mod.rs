@@ -1,21 +1,26 @@
 //! Sink tasks. Each is a member of its connector's consumer group (`session`), and passes what it
 //! polls to the connector, isolating bad records (`delivery`). It checks its positions against the
-//! history of each log (`positions`, `resume`), and its consumer never resets one by itself.
+//! history of each log (`positions`, `evidence`, `resume`), and its consumer never resets one by
+//! itself.
 
 mod checkpoint;
 mod delivery;
+mod evidence;
 mod logs;
 mod positions;
 mod resume;
 mod session;
 mod topic_ids;
+mod topics;
 
 use std::collections::BTreeMap;
 
 pub(crate) use delivery::header;
+pub(crate) use evidence::current_offsets;
 use futures_util::future::LocalBoxFuture;
 pub(crate) use session::Session;
 pub(crate) use topic_ids::TopicIds;
+pub(crate) use topics::existing_topics;
 
 use crate::task::{DEAD_LETTERS, Task};
 use crate::{Config, Problem, Record, Result, Setting, Text};
@@ -34,6 +39,16 @@ pub type Offsets = BTreeMap<(String, i32), i64>;
 
 /// The leader epoch of the record before each of some [`Offsets`], under the same keys.
 pub type Epochs = BTreeMap<(String, i32), i32>;
+
+/// What a sink has stored in its target.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct StoredOffsets {
+    /// The offsets.
+    pub offsets: Offsets,
+    /// Their epochs, if the sink stores those.
+    pub epochs: Epochs,
+}
 
 /// A record with the place that it was read from.
 #[derive(Clone, Debug, PartialEq)]
@@ -144,6 +159,13 @@ pub trait Sink: Sized + 'static {
     /// How many of the first `records` one [`Self::put`] can write together.
     fn batch_len(&self, records: &[SinkRecord]) -> usize {
         records.len()
+    }
+
+    /// Reads all stored offsets, for showing them and for the preview of a rewind. Tasks may be
+    /// running, so it must fence none. Without it, the offsets of the sink's group are shown.
+    async fn stored_offsets(config: &Config) -> Result<StoredOffsets> {
+        _ = config;
+        Ok(StoredOffsets::default())
     }
 
     /// Changes the stored offsets of a stopped connector. `None` deletes all, and -1 deletes one.

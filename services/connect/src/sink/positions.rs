@@ -4,15 +4,15 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::slice;
 
 use futures_util::FutureExt;
-use ottla_client::consumer::{Offsets as Commits, split_accepted_end};
+use ottla_client::consumer::Offsets as Commits;
 use ottla_client::{
     Consumer, ConsumerRecord, LeaderEpoch, Offset, Position, ResetPolicy, TopicPartition,
 };
 
 use super::checkpoint::{Checkpoint, Mismatch, StoredPosition};
 use super::delivery::{Delivered, Delivery};
-use super::resume::{EPOCH_JUMP, Evidence, Log, Resume};
-use super::topic_ids::stored_key;
+use super::evidence::Group;
+use super::resume::{Evidence, Log, Resume};
 use super::{ACKNOWLEDGED, Epochs, Offsets, TopicIds, logs};
 use crate::task::Task;
 use crate::{Error, Result};
@@ -48,7 +48,16 @@ impl Positions {
         let topics = owned.iter().map(|it| it.topic.to_string()).collect();
         delivery.ids = TopicIds::look_up(&task.client, topics).await?;
         let committed = consumer.committed(&owned).await.map_err(Error::of_client)?;
-        let all = gather(delivery, &owned, &committed).await?;
+        let group = Group { ids: &delivery.ids, committed: &committed };
+        let keys = BTreeSet::from_iter(owned.iter().flat_map(|it| group.keys(it)));
+        let offsets = delivery.sink.open(&Vec::from_iter(keys)).await?;
+        let all = group.evidence(&owned, &offsets, delivery.sink.stored_epochs());
+        // Before this task fenced it, another may have followed the reset and delivered records.
+        if all.iter().any(|it| it.reset().is_some())
+            && consumer.committed(&owned).await.map_err(Error::of_client)? != committed
+        {
+            return Err(Error::retriable("another task has taken over a partition of this one"));
+        }
         let admin = task.client.admin().await?;
         let mut logs =
             logs::describe(&admin, &delivery.ids, &owned).await.map_err(Error::of_client)?;
@@ -59,6 +68,10 @@ impl Positions {
             if let Some(log) = logs.get_mut(partition) {
                 let added = logs::add_epoch_ends(&admin, partition, &evidence, log).await;
                 added.map_err(Error::of_client)?;
+                if let Some(offset) = evidence.follow_reset(log) {
+                    tracing::info!(%partition, offset, "following a reset of the sink's group");
+                    store(delivery, partition, offset).await?;
+                }
                 // All records of a topic that was created again are newer than the sink.
                 let is_recreated = evidence.forget_deleted_topic(log)
                     || previous.get(partition).is_some_and(|it| it.topic_id != topic_id);
@@ -170,52 +183,6 @@ impl Positions {
     }
 }
 
-/// Opens the sink, and returns the evidence for each of `owned`.
-async fn gather(
-    delivery: &mut Delivery<'_>,
-    owned: &[TopicPartition],
-    committed: &Commits,
-) -> Result<Vec<Evidence>> {
-    let Delivery { sink, ids, .. } = delivery;
-    // A recovered or mirrored topic continues the log of another id, after a jump in its epochs.
-    let checkpoint_of = |partition: &TopicPartition| {
-        committed.get(partition).and_then(Checkpoint::read).filter(|it| {
-            it.topic_id == ids.id(&partition.topic).to_string()
-                || ids.leader_epoch(partition) > Some(it.epoch.saturating_add(EPOCH_JUMP))
-        })
-    };
-    let keys_of = |partition: &TopicPartition| {
-        let TopicPartition { topic, partition: index } = partition;
-        let former = checkpoint_of(partition).map(|it| stored_key(topic, &it.topic_id, *index));
-        Vec::from_iter([ids.key(topic, *index)].into_iter().chain(former))
-    };
-    let keys = BTreeSet::from_iter(owned.iter().flat_map(keys_of));
-    let offsets = sink.open(&Vec::from_iter(keys)).await?;
-    let epochs = sink.stored_epochs();
-    let stored = |key| {
-        let epoch = epochs.and_then(|all| all.get(&key)).copied().filter(|epoch| *epoch >= 0);
-        let offset = offsets.get(&key).copied().filter(|offset| *offset >= 0)?;
-        Some(StoredPosition { offset, epoch })
-    };
-    let names = offsets.keys().filter_map(|(key, index)| Some((key.split_once('@')?.0, *index)));
-    let names = BTreeSet::from_iter(names);
-    let evidence = owned.iter().map(|partition| Evidence {
-        committed: committed.get(partition).map(|it| it.offset.0),
-        accepted_end: committed.get(partition).map_or(0, |it| split_accepted_end(&it.metadata).0.0),
-        checkpoint: checkpoint_of(partition),
-        is_of_other_topic: committed.get(partition).and_then(Checkpoint::read).is_some()
-            && checkpoint_of(partition).is_none(),
-        is_of_this_cluster: committed
-            .get(partition)
-            .and_then(Checkpoint::read)
-            .is_some_and(|it| it.cluster_id == ids.cluster_id),
-        stored: keys_of(partition).into_iter().find_map(stored),
-        knows_name: names.contains(&(&*partition.topic, partition.partition)),
-        stores_offsets: epochs.is_some() || !offsets.is_empty(),
-    });
-    Ok(evidence.collect())
-}
-
 /// Moves a partition to its checkpoint, or pauses it if it has none yet.
 fn seek(
     consumer: &Consumer,
@@ -244,11 +211,16 @@ async fn rewind_target(
         && *offset > checkpoint.offset
     {
         *offset = checkpoint.offset;
-        let key = delivery.ids.key(&partition.topic, partition.partition);
-        delivery.sink.set_epochs(Epochs::new());
-        delivery.sink.put(&[], &Offsets::from([(key, *offset)])).await?;
+        store(delivery, partition, *offset).await?;
     }
     Ok(())
+}
+
+/// Moves the offset that the target has stored.
+async fn store(delivery: &mut Delivery<'_>, partition: &TopicPartition, offset: i64) -> Result<()> {
+    let key = delivery.ids.key(&partition.topic, partition.partition);
+    delivery.sink.set_epochs(Epochs::new());
+    delivery.sink.put(&[], &Offsets::from([(key, offset)])).await
 }
 
 /// The search for the first offset of one partition.
@@ -290,7 +262,16 @@ impl Start<'_> {
                 return Err(Error::fatal(format!(
                     "a restored or promoted copy of this cluster has written {partition} to the \
                      target. To go on from this cluster instead, stop the connector in both, and \
-                     send the response of GET /connectors/{}/offsets back with PATCH",
+                     run `ottla rewind --sink {} --shift 0`",
+                    task.config.name()
+                )));
+            }
+            Resume::UncertainReset(offset) => {
+                return Err(Error::fatal(format!(
+                    "the sink's group was reset to offset {offset} of {partition}, but the log \
+                     lacks that offset, or a restore or a failover may have brought back an old \
+                     reset. Stop the connector, and choose with `ottla rewind --sink {}`: --shift \
+                     0 keeps the target's position",
                     task.config.name()
                 )));
             }

@@ -3,6 +3,9 @@
 //! The group's offset goes back with the log in a restore or a failover, but the target does not.
 //! So the target's offset counts only up to the end of its leader epoch (KIP-320). If the target
 //! has no epoch, it counts up to the first jump in the epochs since the group's checkpoint.
+//!
+//! A task commits a checkpoint before it delivers anything. So a commit without one is a tool's
+//! reset, which is newer than the target's offset unless a restore has brought it back.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -81,6 +84,8 @@ pub(super) enum Resume {
     AheadOfMirror,
     /// Not at all, because a cluster that has replaced this one writes to the target.
     Superseded,
+    /// Not at all, because the group was reset to this offset, which may be outdated.
+    UncertainReset(i64),
 }
 
 fn diverged(offset: i64) -> Resume {
@@ -131,7 +136,51 @@ impl Evidence {
         })
     }
 
+    /// The offset to which a tool has moved the group, if the target has another.
+    pub(super) fn reset(&self) -> Option<i64> {
+        let is_of_tool = self.checkpoint.is_none() && !self.is_of_other_topic;
+        let stored = self.stored.filter(|_| is_of_tool)?;
+        self.committed.filter(|offset| *offset != stored.offset)
+    }
+
+    /// Replaces the target's position by a reset that is known to be newer. Returns the offset,
+    /// which the target must store before anything is delivered.
+    pub(super) fn follow_reset(&mut self, log: &Log) -> Option<i64> {
+        let offset = self.reset()?;
+        let epoch = self.stored?.epoch;
+        let is_same_history = epoch.is_some_and(|it| (it - log.epoch).abs() <= EPOCH_JUMP);
+        let may_be_restored = !is_same_history && self.jump_offset(log) >= Some(offset);
+        let is_superseded = self.resume_without_reset(log) == Resume::Superseded;
+        if may_be_restored || is_superseded || log.is_mirrored || offset > log.end {
+            return None;
+        }
+        self.stored = Some(StoredPosition { offset, epoch: None });
+        Some(offset)
+    }
+
+    /// The position to show. For a sink that cannot resume, it is the one that an operator may
+    /// confirm.
+    pub(super) fn position(&self, log: &Log) -> Option<i64> {
+        let checkpoint = self.checkpoint.as_ref().map(|it| it.offset);
+        match self.resume_without_reset(log) {
+            // The commit also covers the markers that follow.
+            Resume::At(offset, None) if checkpoint == Some(offset) => self.committed,
+            Resume::At(offset, _) => Some(offset),
+            Resume::New | Resume::Lost => None,
+            Resume::Superseded | Resume::UncertainReset(_) => self.committed,
+            Resume::AheadOfMirror => self.stored.map(|it| it.offset).or(self.committed),
+        }
+    }
+
+    /// Call [`Self::follow_reset`] first.
     pub(super) fn resume(&self, log: &Log) -> Resume {
+        match (self.resume_without_reset(log), self.reset()) {
+            (resume @ (Resume::Superseded | Resume::AheadOfMirror), _) | (resume, None) => resume,
+            (_, Some(offset)) => Resume::UncertainReset(offset),
+        }
+    }
+
+    fn resume_without_reset(&self, log: &Log) -> Resume {
         if log.is_mirrored && self.is_ahead_of(log) {
             return Resume::AheadOfMirror;
         }

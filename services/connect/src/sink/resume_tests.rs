@@ -19,6 +19,8 @@ fn resume(evidence: &Evidence, offsets: std::ops::Range<i64>, epochs: &[(i32, i6
         let offset = epochs.iter().find(|it| it.0 > wanted).map_or(log.end, |it| it.1);
         log.epoch_ends.insert(wanted, EpochEnd { epoch, offset });
     }
+    let mut evidence = evidence.clone();
+    evidence.follow_reset(&log);
     evidence.resume(&log)
 }
 
@@ -34,10 +36,42 @@ fn stored(of_group: i64, offset: i64, epoch: Option<i32>) -> Evidence {
     Evidence { stored, stores_offsets: true, ..committed(of_group) }
 }
 
-/// A sink with epochs, one without, and one that an earlier release has run.
-fn all_kinds(of_group: i64, offset: i64) -> [Evidence; 3] {
-    let plain = stored(of_group, offset, None);
-    [stored(of_group, offset, Some(0)), plain.clone(), Evidence { checkpoint: None, ..plain }]
+/// A sink with epochs, and one without.
+fn all_kinds(of_group: i64, offset: i64) -> [Evidence; 2] {
+    [Some(0), None].map(|epoch| stored(of_group, offset, epoch))
+}
+
+/// The same after a tool has moved their group to `to`.
+fn after_reset(to: i64, offset: i64) -> [Evidence; 2] {
+    all_kinds(to, offset).map(|it| Evidence { checkpoint: None, ..it })
+}
+
+#[test]
+fn a_reset_of_the_group_is_followed_in_both_directions() {
+    for to in [0, 7, 40, 55, 60] {
+        for sink in after_reset(to, 40) {
+            assert_eq!(resume(&sink, 0..60, &[(0, 0), (1, 10)]), Resume::At(to, None));
+        }
+    }
+    let since_restore = Evidence { checkpoint: None, ..stored(7, 40, Some(RESTORED)) };
+    assert_eq!(resume(&since_restore, 0..60, &[(0, 0), (RESTORED, 10)]), Resume::At(7, None));
+}
+
+#[test]
+fn a_reset_that_may_be_older_than_the_target_is_refused() {
+    let epochs = [(0, 0), (RESTORED, 10)];
+    for sink in after_reset(7, 40) {
+        assert_eq!(resume(&sink, 0..60, &epochs), Resume::UncertainReset(7));
+    }
+    for sink in after_reset(61, 40) {
+        assert_eq!(resume(&sink, 0..60, &[(0, 0)]), Resume::UncertainReset(61));
+    }
+    // No restore point has an offset beyond its own end.
+    for sink in after_reset(30, 40) {
+        assert_eq!(resume(&sink, 0..60, &epochs), Resume::At(30, None));
+    }
+    let replaced = Evidence { checkpoint: None, ..stored(7, 20, Some(RESTORED)) };
+    assert_eq!(resume(&replaced, 0..60, &[(0, 0)]), Resume::Superseded);
 }
 
 #[test]
@@ -62,8 +96,6 @@ fn neither_an_election_nor_an_old_restore_repeats_an_uncommitted_batch() {
     for epoch in [None, Some(1)] {
         assert_eq!(resume(&stored(7, 40, epoch), 0..60, &[(0, 0), (1, 10)]), Resume::At(40, None));
     }
-    let upgraded = Evidence { checkpoint: None, ..stored(30, 40, None) };
-    assert_eq!(resume(&upgraded, 0..60, &[(0, 0), (RESTORED, 10)]), Resume::At(40, None));
 }
 
 #[test]

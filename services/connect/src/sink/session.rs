@@ -10,10 +10,10 @@ use ottla_client::consumer::{Offsets as Commits, Rebalance, RebalanceListener};
 use ottla_client::{Consumer, ConsumerError, FetchError, GroupProtocol, Partitions, ResetPolicy};
 use tokio::time::{Instant, sleep, timeout};
 
-use super::Start;
 use super::delivery::{Delivered, Delivery, Retries};
 use super::positions::Positions;
-use crate::task::{DEAD_LETTERS, STOP_GRACE, Task};
+use super::{Start, topics};
+use crate::task::{STOP_GRACE, Task};
 use crate::{Error, Result, State};
 
 const IDLE_INTERVAL: Duration = Duration::from_secs(1);
@@ -21,7 +21,7 @@ const IDLE_INTERVAL: Duration = Duration::from_secs(1);
 const REOPEN_BACKOFF: Duration = Duration::from_millis(100);
 /// How long an unreachable coordinator may delay the end of a task.
 const LAST_COMMIT_TIMEOUT: Duration = Duration::from_secs(2);
-/// How often a task looks whether a paused partition can be read.
+/// How often a task looks whether a paused partition can be read, or a missing topic exists.
 const REOPEN_INTERVAL: Duration = Duration::from_secs(5);
 /// The offsets of an empty group expire, by default after as long as the records. A sink that was
 /// paused or down for longer would then start anew and notice no gap.
@@ -76,6 +76,8 @@ impl Session {
         };
         let consumer = &*self.consumer.insert(consumer);
         self.reassigned.0.store(true, Ordering::SeqCst);
+        delivery.look_for_topics(consumer).await;
+        let mut looked_at = Instant::now();
         task.monitor.started();
         let reassigned = &*self.reassigned.0;
         let relies_on_group = delivery.sink.stored_epochs().is_none();
@@ -107,6 +109,10 @@ impl Session {
             let must_open = reassigned.swap(false, Ordering::SeqCst)
                 || (has_records && !delivery.ids.are_read_by(consumer))
                 || (self.positions.is_incomplete && opened_at.elapsed() > REOPEN_INTERVAL);
+            if must_open || (delivery.lacks_topics() && looked_at.elapsed() > REOPEN_INTERVAL) {
+                delivery.look_for_topics(consumer).await;
+                looked_at = Instant::now();
+            }
             let Some(records) = records.filter(|_| !must_open) else {
                 let commits = self.positions.open(task, consumer, &mut delivery).await?;
                 // After a rebalance, another task may have committed later offsets.
@@ -157,15 +163,9 @@ impl Session {
         let consumer = task.client.consumer_with_protocol(settings, GroupProtocol::Classic).await?;
         consumer.stop_at_gaps();
         let listener = self.reassigned.clone();
-        let Task { config, storage, .. } = task.clone();
-        let subscribed = match config.get("topics.regex") {
-            None => consumer.subscribe_with(&config.list("topics"), listener),
-            Some(pattern) => {
-                let pattern = config.regex("topics.regex", pattern)?;
-                let is_own = move |it: &str| storage.has(it) || it == config.string(DEAD_LETTERS);
-                consumer
-                    .subscribe_pattern_with(move |it| pattern.is_match(it) && !is_own(it), listener)
-            }
+        let subscribed = match task.config.list("topics").as_slice() {
+            [] => consumer.subscribe_pattern_with(topics::selector(task)?, listener),
+            named => consumer.subscribe_with(named, listener),
         };
         subscribed.map(|()| consumer).map_err(Error::of_client)
     }

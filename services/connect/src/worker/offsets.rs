@@ -1,6 +1,6 @@
 //! Reads and changes the offsets of a connector (KIP-875), and removes what they refer to.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -13,11 +13,11 @@ use tokio::time::{Instant, sleep};
 use super::Worker;
 use super::handle::Reply;
 use super::shared::Shared;
-use crate::plugin::Code;
-use crate::sink::TopicIds;
+use crate::plugin::{Code, Plugin};
+use crate::sink::{TopicIds, current_offsets, existing_topics};
 use crate::source::offsets;
 use crate::status::Monitor;
-use crate::task::Task;
+use crate::task::{GROUP, Task, group_of};
 use crate::{Error, Offsets, Result, State};
 
 /// How long a change waits for the tasks of a connector that was just stopped.
@@ -31,6 +31,26 @@ pub struct OffsetEntry {
     offset: Json,
 }
 
+/// Where a sink would resume.
+#[derive(Debug)]
+pub struct SinkPositions {
+    /// The existing topics that it reads.
+    pub topics: BTreeSet<String>,
+    /// The next offset of each partition that has one.
+    pub offsets: BTreeMap<TopicPartition, Offset>,
+    /// Whether the offsets can be changed.
+    pub is_stopped: bool,
+}
+
+impl From<(TopicPartition, Offset)> for OffsetEntry {
+    fn from((at, offset): (TopicPartition, Offset)) -> Self {
+        Self {
+            partition: json!({"kafka_topic": &*at.topic, "kafka_partition": at.partition}),
+            offset: json!({"kafka_offset": offset.0}),
+        }
+    }
+}
+
 impl OffsetEntry {
     fn of_sink(&self) -> Option<((String, i32), i64)> {
         let number =
@@ -42,7 +62,7 @@ impl OffsetEntry {
 }
 
 impl Worker {
-    /// The committed offsets of a connector.
+    /// The offsets at which a connector would resume.
     #[doc(hidden)]
     pub async fn offsets(&self, name: &str) -> Reply<Vec<OffsetEntry>> {
         let (_, stored) = self.change(name).await?;
@@ -51,14 +71,32 @@ impl Worker {
             if !plugin.is_sink() {
                 return of_source(&shared, &task).await;
             }
-            let all = task.client.admin().await?.group_offsets(&task.group()).await;
-            let entry = |(it, offset): (TopicPartition, Offset)| OffsetEntry {
-                partition: json!({"kafka_topic": &*it.topic, "kafka_partition": it.partition}),
-                offset: json!({"kafka_offset": offset.0}),
-            };
-            Ok(all.map_err(Error::of_client)?.into_iter().map(entry).collect())
+            Ok(of_sink(&plugin, &task).await?.into_iter().map(OffsetEntry::from).collect())
         };
         Ok(self.on_thread(read).await??)
+    }
+
+    /// Like [`Self::offsets`], for a rewind: it waits for the last commit of a sink that stops.
+    #[doc(hidden)]
+    pub async fn sink_positions(&self, name: &str) -> Reply<SinkPositions> {
+        let (_, stored) = self.change(name).await?;
+        let is_stopped = self.wait_until_stopped(name, "a rewind").await.is_ok();
+        let read = async move |shared: Arc<Shared>, stop| -> Result<_> {
+            let (plugin, task) = shared.task(&stored, Monitor::default(), stop)?;
+            let offsets = of_sink(&plugin, &task).await?;
+            Ok(SinkPositions { topics: existing_topics(&task).await?, offsets, is_stopped })
+        };
+        Ok(self.on_thread(read).await??)
+    }
+
+    /// The sink that commits its offsets in `group`.
+    #[doc(hidden)]
+    pub async fn sink_of_group(&self, group: &str) -> Option<String> {
+        let mut all = self.connectors().await.ok()?.into_iter();
+        all.find(|(name, it)| {
+            it.is_sink && group_of(name, it.config.get(GROUP).map(String::as_str)) == group
+        })
+        .map(|(name, _)| name)
     }
 
     async fn wait_until_stopped(&self, name: &str, action: &str) -> Reply<()> {
@@ -114,6 +152,19 @@ impl Worker {
     }
 }
 
+async fn of_sink(plugin: &Plugin, task: &Task) -> Result<BTreeMap<TopicPartition, Offset>> {
+    let Code::Sink { stored_offsets, .. } = plugin.code else {
+        let name = task.config.name();
+        return Err(Error::fatal(format!(
+            "{name} is a source, which has no position in a topic. To start it anew, run `ottla \
+             connect offsets {name} --reset`"
+        )));
+    };
+    let stored = stored_offsets(&task.config).await;
+    current_offsets(task, &stored.map_err(|error| Error::retriable(task.config.scrub(&error)))?)
+        .await
+}
+
 async fn of_source(shared: &Shared, task: &Task) -> Result<Vec<OffsetEntry>> {
     let all = offsets::read(&shared.client, &shared.storage, task.config.name()).await?;
     let entry = |(key, offset): (String, Json)| OffsetEntry {
@@ -166,7 +217,7 @@ async fn alter_group(task: &Task, changes: Option<&Offsets>) -> Result<()> {
     let (set, deleted): (BTreeMap<_, _>, BTreeMap<_, _>) = all.partition(|(_, at)| at.0 >= 0);
     let mut results = Vec::new();
     if !set.is_empty() {
-        results = admin.alter_group_offsets(&group, &set).await.map_err(of_group)?;
+        results = admin.reset_group_offsets(&group, &set).await.map_err(of_group)?;
     }
     if !deleted.is_empty() {
         let partitions = Vec::from_iter(deleted.into_keys());

@@ -27,6 +27,7 @@ mod writer;
 
 use ottla_connect::{
     Config, Epochs, Error, ErrorKind, Offsets, Problem, Result, Setting, Sink, SinkRecord,
+    StoredOffsets,
 };
 
 use self::change::{Action, Change};
@@ -418,6 +419,13 @@ impl Sink for PostgresSink {
 
     fn max_batch(&self) -> usize {
         self.settings.batch_size
+    }
+
+    async fn stored_offsets(config: &Config) -> Result<StoredOffsets> {
+        let mut db = connect(&Settings::new(config).map_err(crate::error::invalid)?).await?;
+        let stored = OffsetStore::new(config)?.read(&mut db).await;
+        db.close().await;
+        stored
     }
 
     async fn alter_offsets(config: &Config, offsets: Option<&Offsets>) -> Result<()> {

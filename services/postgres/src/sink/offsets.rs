@@ -7,7 +7,7 @@
 //! The leader epoch follows the id in `owner`, as `ID/EPOCH/OFFSET`. So the table needs no
 //! migration, and the epoch is void once an earlier release or an operator has moved the offset.
 
-use ottla_connect::{Config, Epochs, Error, Offsets, Result};
+use ottla_connect::{Config, Epochs, Error, Offsets, Result, StoredOffsets};
 use serde_json::json;
 
 use super::settings::OFFSETS_TABLE;
@@ -35,6 +35,18 @@ fn given(offsets: &Offsets, epochs: &Epochs) -> String {
 /// The epoch in the column `owner`, if it was stored with `offset`.
 fn epoch_of(owner: &str, offset: i64) -> Option<i32> {
     owner.strip_suffix(&format!("/{offset}"))?.split_once('/')?.1.parse().ok()
+}
+
+/// Reads rows of `topic`, `partition`, `next_offset` and `owner`.
+fn stored(rows: &[Row]) -> StoredOffsets {
+    let mut all = StoredOffsets::default();
+    for row in rows.iter().filter(|row| row.get(2).is_some()) {
+        let key = (row.text(0).to_owned(), row.number(1));
+        let offset = row.number(2);
+        all.epochs.extend(epoch_of(row.text(3), offset).map(|epoch| (key.clone(), epoch)));
+        all.offsets.insert(key, offset);
+    }
+    all
 }
 
 impl OffsetStore {
@@ -116,15 +128,21 @@ impl OffsetStore {
             self.table.quoted
         );
         let rows = db.query(&sql, &[&self.connector, "@", &given]).await?;
-        let mut offsets = Offsets::new();
-        self.epochs.clear();
-        for row in rows.iter().filter(|row| row.get(2).is_some()) {
-            let key = (row.text(0).to_owned(), row.number(1));
-            let offset = row.number(2);
-            self.epochs.extend(epoch_of(row.text(3), offset).map(|epoch| (key.clone(), epoch)));
-            offsets.insert(key, offset);
-        }
+        let StoredOffsets { offsets, epochs, .. } = stored(&rows);
+        self.epochs = epochs;
         Ok(offsets)
+    }
+
+    /// Returns all offsets of the connector. It creates nothing, and fences no task.
+    pub(super) async fn read(mut self, db: &mut Connection) -> Result<StoredOffsets> {
+        self.table.load(db).await?;
+        if self.table.oid == 0 {
+            return Ok(StoredOffsets::default());
+        }
+        // The rows of feeds have spaces, which no topic has.
+        let sql = "SELECT topic, partition, next_offset, owner FROM {offsets} \
+                   WHERE connector = $1 AND strpos(topic, ' ') = 0";
+        Ok(stored(&self.query(db, sql, &[]).await?))
     }
 
     /// Stores offsets of claimed partitions; -1 removes one.
