@@ -296,6 +296,8 @@ fn a_full_leader_with_uncommitted_records_can_be_trimmed() {
     let said = |words: &str| command_output(words, &bootstrap);
     wait_for_line("Would delete 8 records", || said("trim t --before 0s --dry-run"));
     assert!(run(&mut cluster, "trim t --before 1d").starts_with("Deleted 0 records"));
+    let preview = said("trim t --offset 2 --dry-run");
+    assert!(preview.contains("cannot be confirmed") && preview.contains("broker 3"), "{preview}");
     // The leader deletes the records, but node 3 is still eligible to lead.
     let assert_unconfirmed = || {
         let output = said("trim t --offset 2");

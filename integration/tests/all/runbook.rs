@@ -41,7 +41,8 @@ fn run_in(home: TempDir, seed: u32, procedures: &str) {
 #[ignore = "gate"]
 fn a_short_sequence_loses_only_what_was_announced() {
     let procedures = "rehearsal_with_the_production_file deleted_topic_of_a_queue \
-                      old_machines_boot_after_a_restore take_over_is_undone";
+                      old_machines_boot_after_a_restore take_over_is_undone \
+                      rewind_of_a_sink";
     run(1, procedures);
 }
 
@@ -81,6 +82,12 @@ fn a_restore_before_every_start_happens_only_once() {
 #[ignore = "full"]
 fn the_advice_of_refusals_and_of_doctor_loses_only_what_was_announced() {
     run(2, "dry_run_before_an_upgrade three_copies full_queue sink_at_a_gap");
+}
+
+#[test]
+#[ignore = "full"]
+fn a_rewind_repeats_exactly_what_it_announces_also_after_a_restore() {
+    run(1, "rewind_of_a_group_and_a_queue total_loss rewind_of_a_sink");
 }
 
 #[test]

@@ -1,16 +1,19 @@
-//! Kafka Connect's REST API, over the [`Worker`] that is a part of the server.
+//! Kafka Connect's REST API and the rewind of a sink, over the [`Worker`] that is a part of the
+//! server.
 
 use actix_web::HttpResponse;
 use actix_web::web::{Json, Path, Query};
 use ottla_connect::{
-    ConnectorStatus, Creator, ErrorKind, OffsetEntry, State, Submission, TaskStatus, Worker,
-    WorkerError, merge_json,
+    ConnectorStatus, Creator, ErrorKind, OffsetEntry, SinkPositions, State, Submission, TaskStatus,
+    Worker, WorkerError, merge_json,
 };
+use ottla_inspect::views::{self, Positions, Reader, ResetRequest};
 use serde::Deserialize;
 use serde_json::{Map, Value, json};
 use utoipa::{IntoParams, ToSchema};
 
-use crate::{Access, ApiError, ApiResult, Body, Caller, Operation, Route};
+use crate::cluster::viewer;
+use crate::{Access, ApiError, ApiResult, Body, Caller, Operation, Resource, Route};
 
 const VERSION: &str = env!("CARGO_PKG_VERSION");
 const READ: Access = Access::Cluster(Operation::DescribeConfigs);
@@ -18,7 +21,26 @@ const READ: Access = Access::Cluster(Operation::DescribeConfigs);
 const ADMIN: Access = Access::Cluster(Operation::Alter);
 
 type Reply = ApiResult<Json<Value>>;
-type Name = Path<String>;
+type Name = Path<Trimmed>;
+
+/// A name in a path. A new connector's name is trimmed, and must be found as it was typed.
+#[derive(Deserialize)]
+#[serde(from = "String")]
+struct Trimmed(String);
+
+impl From<String> for Trimmed {
+    fn from(name: String) -> Self {
+        Self(name.trim().to_owned())
+    }
+}
+
+impl std::ops::Deref for Trimmed {
+    type Target = str;
+
+    fn deref(&self) -> &str {
+        &self.0
+    }
+}
 
 /// The routes of Kafka Connect.
 #[must_use]
@@ -70,10 +92,23 @@ pub fn routes() -> Vec<Route> {
             .query::<Which>(),
         Route::post("/connectors/{name}/verify", ADMIN, "Compares a source with a copy", verify)
             .body::<Comparison>(),
-        Route::get(offsets, READ, "Shows committed offsets", read_offsets),
+        Route::get(offsets, READ, "Shows where a connector would resume", read_offsets),
         Route::patch(offsets, ADMIN, "Changes offsets while stopped", alter).body::<NewOffsets>(),
         Route::delete(offsets, ADMIN, "Deletes all offsets while stopped", reset_offsets),
         Route::delete("/connectors/{name}/resources", ADMIN, "Drops slots and the like", purge),
+        Route::post("/api/connectors/{name}/offsets/plan", READ, "Previews a sink's rewind", plan)
+            .safe()
+            .body::<ResetRequest>()
+            .returns::<views::NewOffsets>()
+            .example(r#"{"to":{"timestamp":"3h"}}"#),
+        Route::put(
+            "/api/connectors/{name}/offsets",
+            ADMIN,
+            "Moves a stopped sink as previewed",
+            rewind,
+        )
+        .body::<views::NewOffsets>()
+        .example(r#"{"offsets":[{"topic":"orders","partition":0,"offset":"0"}]}"#),
     ]
 }
 
@@ -225,7 +260,7 @@ async fn settings(caller: Caller, class: Name) -> Reply {
 }
 
 async fn validate(caller: Caller, class: Name, Body(settings): Body<Settings>) -> Reply {
-    let base = [("connector.class".to_owned(), class.into_inner())].into();
+    let base = [("connector.class".to_owned(), class.into_inner().0)].into();
     let properties = merge_json(base, &settings.0).map_err(ApiError::bad_request)?;
     Ok(Json(worker(&caller)?.report_on(properties, creator(&caller)?).await?))
 }
@@ -289,14 +324,14 @@ async fn reset_topics(caller: Caller, name: Name) -> ApiResult<HttpResponse> {
     Ok(HttpResponse::Accepted().finish())
 }
 
-async fn one_task(caller: Caller, path: Path<(String, u32)>) -> Reply {
-    let (name, number) = &*path;
+async fn one_task(caller: Caller, path: Path<(Trimmed, u32)>) -> Reply {
+    let (Trimmed(name), number) = &*path;
     let connector = worker(&caller)?.status(name).await?;
     let task = tasks(&connector).get(*number as usize).map(task_status).map(Json);
     task.ok_or_else(|| ApiError::not_found(format!("connector {name} has no task {number}")))
 }
 
-async fn restart_task(caller: Caller, path: Path<(String, u32)>) -> ApiResult<HttpResponse> {
+async fn restart_task(caller: Caller, path: Path<(Trimmed, u32)>) -> ApiResult<HttpResponse> {
     worker(&caller)?.restart(&path.0, Some(path.1)).await?;
     one_task(caller, path).await.map(|_| HttpResponse::NoContent().finish())
 }
@@ -339,4 +374,43 @@ async fn purge(caller: Caller, name: Name) -> Reply {
 async fn reset_offsets(caller: Caller, name: Name) -> Reply {
     worker(&caller)?.alter_offsets(&name, None).await?;
     Ok(Json(json!({"message": "The offsets were reset."})))
+}
+
+async fn positions(caller: &Caller, name: &str) -> ApiResult<Positions> {
+    let SinkPositions { topics, offsets, is_stopped } =
+        worker(caller)?.sink_positions(name).await?;
+    let obstacle = (!is_stopped).then(|| format!("stop connector {name} before a rewind"));
+    Ok(Positions { reader: Reader::Sink(topics), offsets, obstacle })
+}
+
+/// The positions of the sink that uses `group`, if there is one and the caller may see it.
+pub(crate) async fn positions_in(caller: &Caller, group: &str) -> ApiResult<Option<Positions>> {
+    if caller.may(Operation::DescribeConfigs, Resource::CLUSTER)
+        && let Ok(worker) = worker(caller)
+        && let Some(name) = worker.sink_of_group(group).await
+    {
+        return positions(caller, &name).await.map(Some);
+    }
+    Ok(None)
+}
+
+async fn plan(
+    caller: Caller,
+    name: Name,
+    Body(request): Body<ResetRequest>,
+) -> ApiResult<Json<views::NewOffsets>> {
+    let from = positions(&caller, &name).await?;
+    Ok(Json(viewer(caller).await?.plan_reset(&from, &request).await?))
+}
+
+async fn rewind(
+    caller: Caller,
+    name: Name,
+    Body(new): Body<views::NewOffsets>,
+) -> ApiResult<HttpResponse> {
+    let from = positions(&caller, &name).await?;
+    let offsets = viewer(caller.clone()).await?.check_reset(&from, &new).await?;
+    let changes = offsets.into_iter().map(OffsetEntry::from).collect();
+    worker(&caller)?.alter_offsets(&name, Some(changes)).await?;
+    Ok(HttpResponse::NoContent().finish())
 }

@@ -3,6 +3,9 @@
 use ottla_client::ClientError;
 use ottla_client::admin::Refusal;
 
+/// Ends the message of a confirmation that needs a new preview. HTTP clients look for it too.
+pub const OUTDATED: &str = "since the preview";
+
 /// The errors of this crate.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
@@ -21,6 +24,9 @@ pub enum Error {
     /// The caller asked for something impossible.
     #[error("{0}")]
     Invalid(String),
+    /// The present state forbids the action, or is no longer that of its preview.
+    #[error("{0}")]
+    Conflict(String),
     /// The cluster cannot answer in its present state.
     #[error("{0}")]
     Unavailable(String),
@@ -38,6 +44,11 @@ impl Error {
     /// Fails with the obstacle `name`, unless that is among `ignored`.
     pub(crate) fn obstacle(name: &'static str, why: String, ignored: &[&str]) -> Result<(), Self> {
         if ignored.contains(&name) { Ok(()) } else { Err(Self::Obstacle { name, why }) }
+    }
+
+    /// The error of a confirmation whose preview no longer holds.
+    pub(crate) fn outdated(change: impl std::fmt::Display) -> Self {
+        Self::Conflict(format!("nothing was changed, because {change} {OUTDATED}"))
     }
 
     /// An error with this message that keeps a broker's error code, which decides the HTTP status.

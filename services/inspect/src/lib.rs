@@ -7,6 +7,7 @@ pub mod acls;
 pub mod bucket;
 pub mod doctor;
 mod error;
+mod fetch;
 pub mod groups;
 pub mod growth;
 pub mod hidden;
@@ -31,6 +32,7 @@ pub mod space;
 pub mod spelled;
 pub mod state;
 pub mod status;
+mod topics;
 pub mod transactions;
 pub mod trim;
 pub mod uncommitted;
@@ -38,7 +40,7 @@ pub mod users;
 pub mod views;
 pub mod waiting_jobs;
 
-pub use error::Error;
+pub use error::{Error, OUTDATED};
 
 /// Formats a count with its noun: `1 partition`, `3 partitions`.
 pub fn counted(count: usize, what: &str) -> String {

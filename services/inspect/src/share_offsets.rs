@@ -7,16 +7,16 @@ use kafka_protocol::messages::alter_share_group_offsets_request::{
 };
 use kafka_protocol::messages::{
     AlterShareGroupOffsetsRequest, AlterShareGroupOffsetsResponse, DeleteShareGroupOffsetsRequest,
-    DeleteShareGroupOffsetsResponse, DescribeShareGroupOffsetsRequest,
-    DescribeShareGroupOffsetsResponse, delete_share_group_offsets_request as deletion,
-    describe_share_group_offsets_request as describe,
+    DeleteShareGroupOffsetsResponse, DescribeShareGroupOffsetsResponse,
+    delete_share_group_offsets_request as deletion,
 };
 use ottla_client::admin::Refusal;
 use ottla_client::{Admin, ClientError};
 use ottla_coordinator::share_partition::QueueStatistics;
+use ottla_coordinator::share_state::{Progress, RANGES_TAG};
 use ottla_wire::base::{Offset, TopicPartition};
 use ottla_wire::codec::text;
-use ottla_wire::messages::share_offset_tags::STATISTICS;
+use ottla_wire::messages::share_offset_tags::{Flag, RANGES, STATISTICS, flagged_request};
 
 use crate::groups::{Answer, MISSING, check, route};
 
@@ -31,6 +31,8 @@ pub struct ShareOffset {
     pub lag: Option<i64>,
     /// What Ottla's leaders add while they have the share partition loaded.
     pub statistics: Option<QueueStatistics>,
+    /// Which later records are finished. Only Ottla tells, and only for a rewind.
+    pub progress: Option<Progress>,
     /// Why the position is unknown.
     pub error: Option<Refusal>,
 }
@@ -43,10 +45,23 @@ pub async fn list(
     admin: &Admin,
     id: &str,
 ) -> Result<BTreeMap<TopicPartition, ShareOffset>, ClientError> {
-    let group = describe::DescribeShareGroupOffsetsRequestGroup::default()
-        .with_group_id(text(id).into())
-        .with_topics(None);
-    let request = DescribeShareGroupOffsetsRequest::default().with_groups(vec![group]);
+    describe(admin, id, &[]).await
+}
+
+/// Like [`list`], with the state of the records after each start offset.
+pub(crate) async fn list_with_progress(
+    admin: &Admin,
+    id: &str,
+) -> Result<BTreeMap<TopicPartition, ShareOffset>, ClientError> {
+    describe(admin, id, &[Flag::WithState]).await
+}
+
+async fn describe(
+    admin: &Admin,
+    id: &str,
+    flags: &[Flag],
+) -> Result<BTreeMap<TopicPartition, ShareOffset>, ClientError> {
+    let request = flagged_request(id, None, flags);
     let code =
         |it: &DescribeShareGroupOffsetsResponse| it.groups.first().map_or(0, |it| it.error_code);
     let mut response =
@@ -63,6 +78,10 @@ pub async fn list(
                 leader_epoch: (is_known && it.leader_epoch >= 0).then_some(it.leader_epoch),
                 lag: (is_known && it.lag >= 0).then_some(it.lag),
                 statistics: QueueStatistics::decode(&STATISTICS.get(&it.unknown_tagged_fields)),
+                progress: Progress::decode(
+                    Offset(it.start_offset),
+                    &RANGES.get(&it.unknown_tagged_fields),
+                ),
                 error,
             };
             all.insert(TopicPartition::new(topic.topic_name.as_str(), it.partition_index), offset);
@@ -77,11 +96,24 @@ pub async fn alter(
     id: &str,
     offsets: &BTreeMap<TopicPartition, Offset>,
 ) -> Answer<Outcomes<TopicPartition>> {
+    let states = offsets.iter().map(|(at, offset)| (at.clone(), Progress::new(*offset, [])));
+    replace(admin, id, &states.collect()).await
+}
+
+/// Like [`alter`], with a state for the records after each start offset.
+pub(crate) async fn replace(
+    admin: &Admin,
+    id: &str,
+    states: &BTreeMap<TopicPartition, Progress>,
+) -> Answer<Outcomes<TopicPartition>> {
     let mut topics = BTreeMap::<&str, Vec<_>>::new();
-    for (at, offset) in offsets {
-        let partition = AlterShareGroupOffsetsRequestPartition::default()
+    for (at, state) in states {
+        let mut partition = AlterShareGroupOffsetsRequestPartition::default()
             .with_partition_index(at.partition)
-            .with_start_offset(offset.0);
+            .with_start_offset(state.start_offset().0);
+        if *state != Progress::new(state.start_offset(), []) {
+            partition = partition.with_unknown_tagged_field(RANGES_TAG, state.encode_ranges());
+        }
         topics.entry(&at.topic).or_default().push(partition);
     }
     let topics = topics.into_iter().map(|(name, partitions)| {

@@ -40,6 +40,7 @@ const ACTIONS: &[Action] = &[
         "Delete connector {name} with its offsets and resources",
     ),
     Action::reads("doctor"),
+    Action::changes_as_previewed("rewind"),
     Action::routine("scrub"),
     Action::reads("top"),
     Action::local("start").previews(),
@@ -73,11 +74,12 @@ pub fn declared_actions() -> Vec<(String, Action)> {
     all
 }
 
-/// Fails unless the command may run.
-pub(crate) fn guard(matches: &ArgMatches, command: &Command) -> Result<(), Stop> {
+/// Fails unless the command may run. Returns the protected cluster that it must ask about itself.
+pub(crate) fn guard(matches: &ArgMatches, command: &Command) -> Result<Option<String>, Stop> {
     command_line(matches).guard(ACTIONS, || match command {
         Command::Backup(arguments) => arguments.targets(),
         Command::Connect(arguments) => arguments.server.targets(),
+        Command::Rewind(arguments) => arguments.targets(),
         _ => Err(Stop::error("internal error: this command does not declare what it changes")),
     })
 }

@@ -37,6 +37,9 @@ pub enum Failure {
     /// A request about connectors failed.
     #[error("{0}")]
     Connector(String),
+    /// A group, a queue or a sink was not moved.
+    #[error("{0}")]
+    Rewind(String),
     /// A context or a client file is unusable, or the guard has refused the command.
     #[error("{0}")]
     Context(String),
@@ -79,6 +82,7 @@ impl Failure {
             | Self::Context(_)
             | Self::LocalBroker(_)
             | Self::Reset(_)
+            | Self::Rewind(_)
             | Self::Write { .. } => ExitCode::FAILURE,
         }
     }

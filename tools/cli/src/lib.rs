@@ -39,7 +39,9 @@ pub use self::actions::declared_actions;
 pub use self::failure::Failure;
 pub use self::library::{DemoArguments, Library, RunningEngine, StartingEngine};
 pub use self::output::print;
-use self::own::{backup, bench, connect, context, doctor, install_links, scrub, sim, top, version};
+use self::own::{
+    backup, bench, connect, context, doctor, install_links, rewind, scrub, sim, top, version,
+};
 pub use self::server::start::Signals;
 use self::server::{dry_run, logs, start, status, stop};
 
@@ -104,6 +106,11 @@ enum Command {
     #[command(after_help = "Examples:\n  ottla connect postgres postgres://app@localhost/shop\n  \
                             ottla connect create nginx.properties\n  ottla connect explain nginx")]
     Connect(connect::Arguments),
+    /// Move a group, a queue or a sink to a time or an offset
+    #[command(after_help = "Examples:\n  ottla rewind billing --to 3h --dry-run\n  \
+                            ottla rewind --sink warehouse --to 2026-01-31T18:30Z\n  \
+                            ottla rewind billing --topic orders --partition 1 --shift 1")]
+    Rewind(rewind::Arguments),
     /// Manage named connections to clusters
     #[command(after_help = "Examples:\n  ottla context add prod a:9092,b:9092 --protected\n  \
                             ottla context use prod")]
@@ -139,9 +146,10 @@ pub fn run(begun: Instant, library: Library) -> ExitCode {
         Err(complaint) if complaint.use_stderr() => return slip::report(&complaint, &call),
         Err(help) => return into_exit_code(output::print(&help.render().to_string()).map(done)),
     };
-    if let Err(refusal) = actions::guard(&matches, &cli.command) {
-        return into_exit_code(Err(refusal.into()));
-    }
+    let protected = match actions::guard(&matches, &cli.command) {
+        Ok(protected) => protected,
+        Err(refusal) => return into_exit_code(Err(refusal.into())),
+    };
     let outcome = match cli.command {
         Command::Start(arguments) if arguments.dry_run => dry_run::run(&arguments),
         Command::Start(arguments) => start::run(&arguments, begun).map(done),
@@ -161,6 +169,7 @@ pub fn run(begun: Instant, library: Library) -> ExitCode {
             completions::completions(&arguments, command_line()).map(done)
         }
         Command::Connect(arguments) => connect::run(&arguments).map(done),
+        Command::Rewind(arguments) => rewind::run(&arguments, protected).map(done),
         Command::Context(arguments) => context::run(&arguments).map(done),
         Command::InstallLinks(arguments) => install_links::run(&arguments).map(|all| match all {
             true => ExitCode::SUCCESS,

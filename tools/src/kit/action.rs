@@ -72,6 +72,12 @@ impl Action {
         Self::new(words, Effect::Changes, Some(question))
     }
 
+    /// Declares a change that shows a preview, and then asks with
+    /// [`require_consent`](super::require_consent).
+    pub const fn changes_as_previewed(words: &'static str) -> Self {
+        Self::new(words, Effect::Changes, None).previews()
+    }
+
     /// Declares an action with [`Effect::Deletes`].
     pub const fn deletes(words: &'static str, question: &'static str) -> Self {
         Self::new(words, Effect::Deletes, Some(question))

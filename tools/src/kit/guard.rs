@@ -90,7 +90,8 @@ impl CommandLine {
     }
 
     /// Decides whether the command may run, and asks the user if necessary. `targets` is called
-    /// only if that depends on the cluster. Must be called outside [`block_on`].
+    /// only if that depends on the cluster. Must be called outside [`block_on`]. If the action
+    /// words its own question, this returns how that is to name a protected cluster.
     ///
     /// # Errors
     /// Fails if a dry run would act, or if a required confirmation is not given.
@@ -98,8 +99,8 @@ impl CommandLine {
         &self,
         actions: &[Action],
         targets: impl FnOnce() -> Result<Vec<Target>, Stop>,
-    ) -> Result<(), Stop> {
-        self.guard_in_context(actions, None, |_| targets()).map(drop)
+    ) -> Result<Option<String>, Stop> {
+        self.guard_in_context(actions, None, |_| targets())
     }
 
     /// `context` is the label of the cluster if a context has selected it. Returns the label for a
@@ -162,6 +163,17 @@ fn ask(question: &str, cluster: &str, done: &str) -> Result<(), Stop> {
         "y" | "yes" => Ok(()),
         _ => Err(Stop::error(format!("nothing was {done}"))),
     }
+}
+
+/// Asks whether to make a change on `cluster`.
+///
+/// # Errors
+/// The answer is no, or there is no terminal to ask on.
+pub fn require_consent(question: &str, cluster: &str) -> Result<(), Stop> {
+    if !is_interactive() {
+        return Err(Stop::error("nothing was changed: pass --yes to confirm"));
+    }
+    ask(question, cluster, "changed")
 }
 
 /// Adds `--yes` to the command, or the subcommands, whose actions may need confirmation.
@@ -277,12 +289,14 @@ impl ParsedArgs {
         self.unconfirmed.as_ref().map_or(Ok(()), |cluster| ask(question, cluster, "deleted"))
     }
 
+    /// Whether [`confirm`](Self::confirm) waits for an answer, during which checks become outdated.
+    pub(crate) fn will_ask(&self) -> bool {
+        self.unconfirmed.is_some()
+    }
+
     /// Like [`confirm`](Self::confirm), but asks on every cluster, and so fails in a script.
     pub(crate) fn require_consent(&self, question: &str) -> Result<(), Stop> {
-        if !is_interactive() {
-            return Err(Stop::error("nothing was changed: pass --yes to confirm"));
-        }
-        ask(question, &self.unconfirmed.clone().unwrap_or_else(|| self.cluster_label()), "changed")
+        require_consent(question, &self.unconfirmed.clone().unwrap_or_else(|| self.cluster_label()))
     }
 }
 

@@ -72,6 +72,7 @@ fn run(given: &ParsedArgs, out: &mut Out) -> Result<(), Stop> {
         max_records: given.number("max-messages")?,
         skip_missing: given.has("skip-missing"),
         overwrite: given.has("overwrite"),
+        ranges: None,
         dry_run: given.has("dry-run"),
     };
     let config = producer_config(given)?;

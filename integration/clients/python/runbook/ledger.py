@@ -59,6 +59,20 @@ class Failover:
         return self.since <= event.time <= self.until and event.offset >= position
 
 
+@dataclass(frozen=True)
+class Rewind:
+    """What was finished before this time is processed again, from this offset on."""
+
+    topic: str
+    partition: int
+    offset: int
+    time: float
+
+    def repeats(self, event: Event) -> bool:
+        is_here = (event.topic, event.partition) == (self.topic, self.partition)
+        return is_here and event.offset >= self.offset and event.time <= self.time
+
+
 class Ledger:
     """All processes append their events to one file. Only the test itself reads it."""
 
@@ -70,6 +84,7 @@ class Ledger:
         self.rollbacks: list[Rollback] = []
         self.gaps: list[Gap] = []
         self.failovers: list[Failover] = []
+        self.rewinds: list[Rewind] = []
 
     def note(self, kind: Kind, topic: str, key: str, partition: int = 0, offset: int = -1) -> None:
         event = Event(kind, topic, key, partition, offset, time.time())
@@ -90,7 +105,7 @@ class Ledger:
         )
 
     def may_be_repeated(self, event: Event) -> bool:
-        return any(it.repeats(event) for it in self.failovers)
+        return any(it.repeats(event) for it in self.failovers + self.rewinds)
 
     def is_in_gap(self, event: Event) -> bool:
         return any(

@@ -13,6 +13,7 @@ from pathlib import Path
 import advice  # noqa: F401 (registers its procedures)
 import growth  # noqa: F401 (registers its procedure)
 import outages  # noqa: F401 (registers its procedures)
+import rewinds  # noqa: F401 (registers its procedures)
 import standby  # noqa: F401 (registers its procedures)
 from audit import Audit
 from cluster import Host, enter_mount_namespace

@@ -23,6 +23,8 @@ pub(crate) mod fixture;
 mod grammar;
 mod groups;
 mod json;
+#[cfg(test)]
+mod keys;
 mod local_broker;
 mod on_kafka;
 mod placement;
@@ -31,6 +33,9 @@ mod queue_retention;
 mod queues;
 #[cfg(test)]
 mod records;
+mod rewind;
+#[cfg(test)]
+mod schema_writes;
 mod server;
 mod share_groups;
 mod sim;

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use ottla_client::{NewRecord, ProducerConfig, TransactionConfig, TransactionalProducer};
 use ottla_integration::{OttlaOptions, wait_for};
 use serde_json::{Value, json};
 
@@ -160,6 +161,51 @@ fn a_redrive_over_http_shares_its_position_with_the_command() {
     assert_eq!(fixture.json("redrive workers")["redriven"], 1);
     assert_eq!(redrive(json!({})).ok()["topics"], json!({}));
     assert_eq!(consume(&fixture, "workers", "--max-messages 3"), "a\nb\nc\n");
+}
+
+#[test]
+fn a_confirmed_redrive_sends_only_the_letters_of_its_preview() {
+    let fixture = with_jobs();
+    let http = fixture.broker.http();
+    let redrive = |body| http.post("/api/groups/workers/redrive", &body);
+    fixture.out(CREATE_DLQ, "");
+    configure(&fixture, "workers", false);
+    consume(&fixture, "workers", "--reject --max-messages 3");
+    await_queue(&fixture, "workers", 0, 3);
+    let confirmation = json!({"ranges": redrive(json!({"dry_run": true})).ok()["ranges"]});
+    fixture.out("produce jobs", "d\ne\n");
+    consume(&fixture, "workers", "--reject --max-messages 2");
+    await_queue(&fixture, "workers", 0, 5);
+    assert_eq!(redrive(confirmation.clone()).ok()["topics"], json!({"jobs": 3}));
+    let repeated = redrive(confirmation);
+    assert!(repeated.status == 409 && repeated.body.contains("since the preview"), "{repeated:?}");
+    assert_eq!(fixture.json("redrive workers")["redriven"], 2);
+}
+
+#[actix::test]
+async fn a_redrive_does_not_abort_the_transaction_of_another() {
+    let fixture = with_jobs();
+    fixture.out(CREATE_DLQ, "");
+    configure(&fixture, "workers", false);
+    // The second must begin while the transaction is open, which nothing outside it shows.
+    for hold in [200, 1_000, 2_500].map(Duration::from_millis) {
+        let config = ProducerConfig::new(&fixture.broker.bootstrap());
+        let started =
+            TransactionalProducer::start(config, TransactionConfig::new("workers.redrive"));
+        let mut first = started.await.unwrap();
+        first.begin().await.unwrap();
+        let record = NewRecord { topic: "jobs".to_owned(), ..NewRecord::default() };
+        first.send(record).await.unwrap().await.unwrap();
+        let http = fixture.broker.http();
+        let second =
+            std::thread::spawn(move || http.post("/api/groups/workers/redrive", &json!({})));
+        actix::clock::sleep(hold).await;
+        first.commit().await.unwrap();
+        if second.join().unwrap().body.contains("another redrive of workers is running") {
+            return;
+        }
+    }
+    panic!("no redrive was refused");
 }
 
 #[test]

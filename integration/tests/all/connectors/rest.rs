@@ -127,6 +127,23 @@ fn the_command_creates_explains_and_pauses() {
 }
 
 #[test]
+fn a_sink_warns_until_its_topics_exist_and_is_found_by_the_name_as_typed() {
+    let directory = tempfile::tempdir().unwrap();
+    let broker = options(directory.path()).start();
+    let rest = Rest(broker.http().url());
+    let sink = file_sink(&directory.path().join("out"), "lines");
+    assert_eq!(rest.call("POST", "/connectors", &json!({"name": " a ", "config": sink})).0, 201);
+    rest.create("b", &with(sink, json!({"topics": null, "topics.regex": "l.*"})));
+    let warning = |name| rest.task(name)["warning"].as_str().unwrap_or_default().to_owned();
+    for (name, words) in [("%20a%20", "the topic lines does not exist"), ("b", "no topic matches")]
+    {
+        wait_for(words, WAIT, || warning(name).contains(words).then_some(()));
+    }
+    broker.http().post("/api/topics", &json!({"name": "lines"}));
+    expect("", || warning("a") + &warning("b"));
+}
+
+#[test]
 fn a_file_sink_ignores_keys_that_are_not_json() {
     let directory = tempfile::tempdir().unwrap();
     let output = directory.path().join("out");

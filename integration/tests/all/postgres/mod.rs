@@ -9,6 +9,7 @@ pub(crate) mod database;
 mod definitions;
 mod encodings;
 mod kills;
+mod rewind;
 mod rewrites;
 mod rig;
 mod security;

@@ -8,14 +8,14 @@ use ottla_inspect::new_queue::{CreatedQueue, NewQueue, prepare_dead_letters};
 use ottla_inspect::redrive::check_position_deletion;
 use ottla_inspect::transactions::Scope;
 use ottla_inspect::views::{
-    Group, GroupSummary, Int64, NewOffsets, ResetRequest, Setting, Transactions,
+    Group, GroupSummary, Int64, NewOffsets, Positions, ResetRequest, Setting, Transactions, Viewer,
 };
 use serde::Deserialize;
 use utoipa::ToSchema;
 
 use super::topics::SettingChanges;
 use super::{Done, Ignore, Reply, done, viewer};
-use crate::{Access, ApiError, Body, Caller, Operation, Resource, Route};
+use crate::{Access, ApiError, ApiResult, Body, Caller, Operation, Resource, Route};
 
 pub(super) fn routes() -> Vec<Route> {
     use Operation::{Alter, AlterConfigs, Delete, Describe, DescribeConfigs, Read};
@@ -148,11 +148,24 @@ async fn plan(
     group: Path<String>,
     Body(request): Body<ResetRequest>,
 ) -> Reply<NewOffsets> {
-    Ok(Json(viewer(caller).await?.plan_reset(&group, &request).await?))
+    let viewer = viewer(caller.clone()).await?;
+    Ok(Json(viewer.plan_reset(&positions(&caller, &viewer, &group).await?, &request).await?))
 }
 
 async fn commit(caller: Caller, group: Path<String>, Body(new): Body<NewOffsets>) -> Done {
-    done(viewer(caller).await?.commit_offsets(&group, &new).await)
+    let viewer = viewer(caller.clone()).await?;
+    done(viewer.reset_group(&group, &positions(&caller, &viewer, &group).await?, &new).await)
+}
+
+/// A sink follows a reset of its group, but starts from the offsets that its target has.
+async fn positions(caller: &Caller, viewer: &Viewer, group: &str) -> ApiResult<Positions> {
+    #[cfg(feature = "connect")]
+    if let Some(Positions { offsets, .. }) = crate::connect::positions_in(caller, group).await? {
+        return Ok(Positions { offsets, ..viewer.positions(group).await? });
+    }
+    #[cfg(not(feature = "connect"))]
+    let _ = caller;
+    Ok(viewer.positions(group).await?)
 }
 
 async fn transactions(caller: Caller) -> Reply<Transactions> {

@@ -52,7 +52,7 @@ impl Ignore {
     }
 }
 
-async fn viewer(caller: Caller) -> ApiResult<Viewer> {
+pub(crate) async fn viewer(caller: Caller) -> ApiResult<Viewer> {
     Ok(Viewer {
         admin: caller.admin().await?,
         transport: Arc::clone(&caller.client().config().transport),
@@ -73,7 +73,7 @@ impl From<Error> for ApiError {
             Error::NotFound(text) => Self::not_found(text),
             Error::Invalid(text) => Self::bad_request(text),
             Error::Unavailable(text) => Self::unavailable(text),
-            Error::Obstacle { .. } => Self::conflict(error),
+            Error::Conflict(_) | Error::Obstacle { .. } => Self::conflict(error),
         }
     }
 }

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use actix_web::web::{Json, Path, Query};
 use ottla_client::admin::{NewTopic, ResourceKind};
 use ottla_inspect::growth;
+use ottla_inspect::trim::{TrimPlan, TrimRequest};
 use ottla_inspect::views::{Setting, Topic, TopicSummary};
 use serde::Deserialize;
 use utoipa::ToSchema;
@@ -42,6 +43,27 @@ pub(super) fn routes() -> Vec<Route> {
         .query::<Ignore>()
         // A search query must not be ignored while everything is deleted.
         .strict(),
+        Route::post(
+            "/api/topics/{topic}/trim/plan",
+            Access::Topic(Delete),
+            "Previews the deletion of the records before an offset or a time",
+            plan_trim,
+        )
+        .safe()
+        .query::<Ignore>()
+        .strict()
+        .body::<TrimRequest>()
+        .returns::<TrimPlan>()
+        .example(r#"{"before":"7d"}"#),
+        Route::post(
+            "/api/topics/{topic}/trim",
+            Access::Topic(Delete),
+            "Deletes the records of a preview",
+            trim,
+        )
+        .query::<Ignore>()
+        .body::<TrimPlan>()
+        .example(r#"{"topic_id":"x","partitions":[{"partition":0,"start":"0","new_start":"1"}]}"#),
         Route::get(configs, Access::Topic(DescribeConfigs), "Lists a topic's settings", settings)
             .returns_list::<Setting>(),
         Route::patch(configs, Access::Topic(AlterConfigs), "Changes a topic's settings", configure)
@@ -77,6 +99,9 @@ async fn list(caller: Caller) -> Reply<Vec<TopicSummary>> {
 }
 
 async fn create(caller: Caller, Body(new): Body<TopicCreation>) -> Done {
+    new.settings
+        .iter()
+        .try_for_each(|(key, value)| ottla_inspect::spelled::check_unit(key, value))?;
     let topic = NewTopic {
         replication_factor: new.replication_factor.unwrap_or(-1),
         configs: ottla_config::spelling::setting_values(new.settings),
@@ -110,7 +135,29 @@ async fn delete(caller: Caller, topic: Path<String>) -> Done {
 }
 
 async fn empty(caller: Caller, topic: Path<String>, ignore: Query<Ignore>) -> Done {
-    done(viewer(caller).await?.empty_topic(&topic, &ignore.names()).await)
+    let admin = caller.admin().await?;
+    let plan = TrimPlan::new(&admin, &topic, &TrimRequest::default(), &ignore.names()).await?;
+    done(plan.apply(&admin, &topic).await)
+}
+
+async fn plan_trim(
+    caller: Caller,
+    topic: Path<String>,
+    ignore: Query<Ignore>,
+    Body(request): Body<TrimRequest>,
+) -> Reply<TrimPlan> {
+    Ok(Json(TrimPlan::new(&caller.admin().await?, &topic, &request, &ignore.names()).await?))
+}
+
+async fn trim(
+    caller: Caller,
+    topic: Path<String>,
+    ignore: Query<Ignore>,
+    Body(plan): Body<TrimPlan>,
+) -> Done {
+    let admin = caller.admin().await?;
+    plan.check_again(&admin, &topic, &ignore.names()).await?;
+    done(plan.apply(&admin, &topic).await)
 }
 
 async fn settings(caller: Caller, topic: Path<String>) -> Reply<Vec<Setting>> {

@@ -8,7 +8,7 @@ use ottla_client::{Admin, ClientError, ErrorCode, IsolationLevel};
 use ottla_wire::base::{Offset, TopicPartition};
 
 use super::{CHUNK_BYTES, letter};
-use crate::Error;
+use crate::{Error, fetch};
 
 /// The bound on the memory for keys. Beyond it, a partition is read again for further letters.
 const MAX_KEY_BYTES: usize = 16 << 20;
@@ -90,7 +90,7 @@ impl LatestRecords {
         let mut scan = Scan { from, log_start, end, latest: BTreeMap::new(), is_complete: true };
         let mut next = from.max(log_start);
         while next < end {
-            let read = letter::read(admin, partition, next, CHUNK_BYTES, ISOLATION).await?;
+            let read = fetch::read(admin, partition, next, CHUNK_BYTES, ISOLATION).await?;
             let read = read.ok_or_else(|| {
                 Error::Unavailable(format!("offset {next} of {partition} was deleted meanwhile"))
             })?;

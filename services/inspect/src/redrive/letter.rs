@@ -1,18 +1,15 @@
 //! Turns a dead letter back into the record that it stands for.
 
 use std::collections::BTreeMap;
-use std::fmt::Display;
 use std::str::FromStr;
-use std::time::Duration;
 
-use kafka_protocol::error::ResponseError;
-use ottla_client::admin::OffsetSpec;
-use ottla_client::{Admin, ClientError, ConsumerRecord, IsolationLevel, NewRecord};
+use ottla_client::{Admin, ConsumerRecord, IsolationLevel, NewRecord};
 use ottla_metadata::validate_topic_name;
 use ottla_wire::base::{Offset, TopicId, TopicPartition};
 use ottla_wire::record::EXPECTED_OFFSET_HEADER;
 
 use crate::Error;
+use crate::fetch::read;
 
 /// The prefix of the headers that a broker adds to a dead letter (KIP-1191).
 const BY_BROKER: &str = "__dlq.errors.";
@@ -20,9 +17,6 @@ const BY_BROKER: &str = "__dlq.errors.";
 const BY_CLIENT: &str = "ottla.error.";
 /// The size of a read of original records.
 const FETCH_BYTES: i32 = 64 << 10;
-const MAX_RECORDS: usize = 10_000;
-/// How often a read may return nothing, as a throttled one does.
-const EMPTY_READS: u32 = 30;
 
 /// Where a dead letter came from.
 pub(super) struct Origin {
@@ -92,37 +86,4 @@ impl Originals {
         }
         Ok(self.0.get(&key).cloned())
     }
-}
-
-/// The result of a read.
-pub(super) struct Read {
-    pub(super) records: Vec<ConsumerRecord>,
-    pub(super) next: Offset,
-}
-
-/// Reads at least one offset. Returns `None` if the log does not have `from`.
-pub(super) async fn read(
-    admin: &Admin,
-    at: &TopicPartition,
-    from: Offset,
-    bytes: i32,
-    isolation: IsolationLevel,
-) -> Result<Option<Read>, Error> {
-    let message = |why: &dyn Display| format!("cannot read offset {from} of {at}: {why}");
-    for _ in 0..EMPTY_READS {
-        let mut fetched = match admin.fetch(at, from, bytes, isolation).await {
-            Err(ClientError::Refused(ResponseError::OffsetOutOfRange)) => return Ok(None),
-            fetched => fetched.map_err(|error| Error::reworded(&error, message(&error)))?,
-        };
-        let records: Result<_, _> = fetched.by_ref().take(MAX_RECORDS).collect();
-        let records = records.map_err(|error| Error::Unavailable(message(&error)))?;
-        if fetched.next_offset() > from {
-            return Ok(Some(Read { records, next: fetched.next_offset() }));
-        }
-        if admin.offset(at, OffsetSpec::Latest).await?.is_some_and(|(end, _)| end <= from) {
-            return Ok(None);
-        }
-        tokio::time::sleep(Duration::from_secs(1)).await;
-    }
-    Err(Error::Unavailable(message(&"the leader returns no records")))
 }

@@ -10,6 +10,7 @@ mod compacted;
 mod error;
 mod letter;
 mod position;
+mod range;
 mod writer;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -18,17 +19,19 @@ use compacted::{LatestRecords, is_compacted};
 pub use error::{Obstacle, RedriveError};
 use kafka_protocol::error::ResponseError as E;
 use letter::{Origin, Originals, restored};
-use ottla_client::admin::{OffsetSpec, Refusal, TopicDescription};
+use ottla_client::admin::{Refusal, TopicDescription};
 use ottla_client::{Admin, ClientError, ConsumerRecord, IsolationLevel, NewRecord, ProducerConfig};
 use ottla_wire::base::{Offset, TopicName, TopicPartition};
 pub use position::{REDRIVE_POSITION, check_position_deletion};
+pub use range::LetterRange;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 use writer::Writer;
 
 use crate::queues::{dead_letter_topic, redrive_group};
-use crate::resets::look_up;
-use crate::{Error, share_offsets};
+use crate::records::Placer;
+use crate::topics::{describe, existing};
+use crate::{Error, fetch, share_offsets};
 
 /// The size of a read, and about that of a transaction.
 const CHUNK_BYTES: i32 = 1 << 20;
@@ -54,6 +57,8 @@ pub struct RedriveRequest {
     pub skip_missing: bool,
     /// Also redrives records whose key has since changed in their compacted topic.
     pub overwrite: bool,
+    /// The `ranges` of a dry run, to redrive no other letters. Refused if one has a new start.
+    pub ranges: Option<Vec<LetterRange>>,
     /// Only counts.
     pub dry_run: bool,
 }
@@ -63,6 +68,8 @@ pub struct RedriveRequest {
 pub struct Redriven {
     /// The dead-letter topic.
     pub from: String,
+    /// The offsets of that topic which were covered.
+    pub ranges: Vec<LetterRange>,
     /// The number of redriven records, by target topic.
     pub topics: BTreeMap<String, usize>,
     /// The letters that were passed over because their source is deleted or not allowed.
@@ -103,25 +110,8 @@ async fn consumed_topics(admin: &Admin, group: &str) -> Result<BTreeSet<TopicNam
     Ok(shared.into_iter().filter(|(_, it)| it.start.is_some()).map(|(at, _)| at.topic).collect())
 }
 
-/// Returns `None` if the topic does not exist. A denial is an error, so that it cannot pass for a
-/// deletion.
-async fn describe(admin: &Admin, topic: &str) -> Result<Option<TopicDescription>, Error> {
-    let refusal =
-        match admin.describe_topics(&[topic.to_owned()], i32::MAX).await?.pop().transpose() {
-            Ok(found) => return Ok(found),
-            Err(refusal) => refusal,
-        };
-    let message = match refusal.error {
-        E::UnknownTopicOrPartition | E::InvalidTopicException => return Ok(None),
-        E::TopicAuthorizationFailed => format!("access to the topic {topic} is denied"),
-        _ => format!("{topic}: {refusal}"),
-    };
-    Err(Refusal { message: Some(message), ..refusal }.into())
-}
-
 async fn partitions_of(admin: &Admin, topic: &str) -> Result<Vec<TopicPartition>, Error> {
-    let found = describe(admin, topic).await?;
-    let found = found.ok_or_else(|| Error::NotFound(format!("there is no topic {topic}")))?;
+    let found = existing(admin, topic).await?;
     Ok((0..).take(found.partitions.len()).map(|index| TopicPartition::new(topic, index)).collect())
 }
 
@@ -144,6 +134,8 @@ pub struct Redrive<'a> {
     /// Whether each source topic is compacted; `None` if the rights do not allow the check.
     compacted: BTreeMap<TopicName, Option<bool>>,
     latest: LatestRecords,
+    /// Places the records that go to another topic.
+    placer: Placer,
     tally: Redriven,
 }
 
@@ -186,15 +178,29 @@ impl<'a> Redrive<'a> {
             originals: Originals::default(),
             compacted: BTreeMap::new(),
             latest: LatestRecords::default(),
+            placer: Placer::new(admin.clone()),
             tally: Redriven { from, ..Redriven::default() },
         })
     }
 
-    /// Starts the producer, which fences any other redrive of the group. Without this call,
+    /// Starts the producer, unless another redrive of the group is at work. Without this call,
     /// [`Self::run`] only counts.
     pub async fn start_producer(&mut self, config: ProducerConfig) -> Result<(), Error> {
+        // The producer fences other redrives, which an outdated confirmation must not do.
+        if self.request.ranges.is_some() {
+            self.ranges().await?;
+        }
+        writer::check_idle(self.admin, self.group).await?;
         self.writer = Some(Writer::start(config, redrive_group(self.group)).await?);
         Ok(())
+    }
+
+    async fn ranges(&self) -> Result<Vec<LetterRange>, Error> {
+        let waiting = range::waiting(self.admin, self.group, &self.partitions).await?;
+        match &self.request.ranges {
+            Some(previewed) => range::as_previewed(waiting, previewed),
+            None => Ok(waiting),
+        }
     }
 
     /// Redrives the letters. To end early, use `should_stop`, which is asked between transactions,
@@ -216,16 +222,9 @@ impl<'a> Redrive<'a> {
         &mut self,
         should_stop: &mut dyn FnMut() -> bool,
     ) -> Result<(), RedriveError> {
-        let positions = self.admin.group_offsets(&redrive_group(self.group)).await?;
-        let starts = self.partitions.iter().map(|at| (at, OffsetSpec::Earliest));
-        let starts = look_up(self.admin, starts).await.map_err(Error::from)?;
-        // Fixed ends keep a record that fails again from going round for ever.
-        let wanted = self.partitions.iter().map(|at| (at.clone(), OffsetSpec::Latest)).collect();
-        let ends = self.admin.offsets_with(&wanted, IsolationLevel::ReadCommitted).await?;
-        for (at, end) in ends {
-            let end = end?.map_or(Offset::ZERO, |it| it.offset);
-            let start = Offset(starts.get(&at).copied().unwrap_or(0));
-            let mut next = positions.get(&at).map_or(start, |position| start.max(*position));
+        for range in self.ranges().await? {
+            let at = TopicPartition::new(&*range.topic, range.partition);
+            let (mut next, end) = (Offset(range.start.0), Offset(range.end.0));
             while next < end && self.left > 0 {
                 if should_stop() {
                     self.tally.interrupted = true;
@@ -244,7 +243,7 @@ impl<'a> Redrive<'a> {
         from: Offset,
         end: Offset,
     ) -> Result<Offset, RedriveError> {
-        let read = letter::read(self.admin, at, from, CHUNK_BYTES, IsolationLevel::ReadCommitted);
+        let read = fetch::read(self.admin, at, from, CHUNK_BYTES, IsolationLevel::ReadCommitted);
         let deleted = || Error::Unavailable(format!("offset {from} of {at} was deleted meanwhile"));
         let letters = read.await?.ok_or_else(deleted)?;
         // Producers may have changed keys during the last transaction.
@@ -271,6 +270,7 @@ impl<'a> Redrive<'a> {
         let next = stopped_at.unwrap_or(letters.next).min(end);
         self.left -= records.len();
         if let Some(writer) = self.writer.as_mut().filter(|_| next > from) {
+            let records = self.placer.place(records).await?.records;
             let written = writer.write(records, at, next).await;
             written.map_err(|why| {
                 writer::failed(&format!("stopped at offset {from} of {at}"), &why)
@@ -281,6 +281,7 @@ impl<'a> Redrive<'a> {
                 tally.warnings.insert(warning);
             }
         }
+        range::extend(&mut tally.ranges, at, from, next);
         self.tally = tally;
         failure.map_or(Ok(next), Err)
     }

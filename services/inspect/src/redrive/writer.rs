@@ -13,13 +13,42 @@ use ottla_client::{
 };
 use ottla_wire::base::{Offset, TopicPartition};
 use ottla_wire::codec::text;
+use tokio::time::{Instant, sleep};
 
 use crate::Error;
+use crate::queues::redrive_group;
 
 /// The last version of OffsetCommit in which an offset has a retention of its own.
 const WITH_RETENTION: i16 = 4;
 const CENTURY_MS: i64 = 100 * 365 * 86_400_000;
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(10);
+/// A transaction that stays open for this long is taken for that of a killed redrive.
+const STALL_TIMEOUT: Duration = Duration::from_secs(3);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
+
+/// Fails if another redrive of `group` is at work. Fencing it would abort its transaction, whose
+/// records a share group would then get twice.
+pub(super) async fn check_idle(admin: &Admin, group: &str) -> Result<(), Error> {
+    let (id, started) = (redrive_group(group), Instant::now());
+    let mut first_seen = None;
+    // The start of the producer reports whatever fails here.
+    while let Ok(found) = admin.describe_transaction(&id).await {
+        let is_open = found.state == "Ongoing";
+        let has_advanced = first_seen.is_some_and(|start| match is_open {
+            true => start != found.start_time_ms,
+            false => found.state.ends_with("Commit"),
+        });
+        if has_advanced {
+            return Err(Error::Conflict(format!("another redrive of {group} is running")));
+        }
+        if !is_open || started.elapsed() > STALL_TIMEOUT {
+            break;
+        }
+        first_seen = Some(found.start_time_ms);
+        sleep(POLL_INTERVAL).await;
+    }
+    Ok(())
+}
 
 pub(super) struct Writer {
     producer: TransactionalProducer,
@@ -95,6 +124,10 @@ pub(super) fn failed(place: &str, error: &TransactionError) -> Error {
         TransactionCause::Record(ProduceError::Refused(code)) => {
             Error::reworded(&ClientError::Refused(*code), message)
         }
+        TransactionCause::Fenced => Error::Conflict(format!(
+            "{place}: another redrive of the group has taken over, or the transaction has timed \
+             out. The next one goes on from there"
+        )),
         _ => Error::Unavailable(message),
     }
 }

@@ -23,7 +23,7 @@ use ottla_client::{Admin, Transport};
 use ottla_metadata::acl::{Operation, Resource};
 use ottla_wire::base::{Offset, TopicPartition};
 pub use reassignments::{Moves, PlanRequest, RunningMove};
-pub use resets::{NewOffsets, ResetRequest};
+pub use resets::{NewOffset, NewOffsets, Positions, Reader, ResetRequest};
 pub use security::{AclEntry, AclList, AddedUser, DeletedUser, User, UserSetup};
 use serde::{Deserialize, Serialize};
 pub use settings::Setting;

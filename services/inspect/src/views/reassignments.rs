@@ -37,9 +37,15 @@ struct Move {
     /// The new replicas, preferred leader first. Null cancels a running reassignment.
     #[serde(deserialize_with = "Option::deserialize")]
     replicas: Option<Vec<i32>>,
-    /// The replicas at the time of the plan; ignored in a request.
+    /// The replicas at the time of the plan. A request with outdated ones is refused.
     #[serde(default)]
     current: Vec<i32>,
+}
+
+impl Move {
+    fn is_planned(&self) -> bool {
+        self.replicas.is_some() && !self.current.is_empty()
+    }
 }
 
 /// A reassignment in progress.
@@ -85,10 +91,26 @@ impl Viewer {
 
     /// Starts or cancels reassignments.
     pub async fn reassign(&self, Moves { moves }: Moves) -> Result<(), Error> {
+        if moves.iter().any(Move::is_planned) {
+            check_current(&ClusterState::fetch(&self.admin).await?, &moves)?;
+        }
         let each = moves.into_iter();
         let targets = each.map(|it| (TopicPartition::new(&*it.topic, it.partition), it.replicas));
         all_accepted(self.admin.reassign(&targets.collect(), false).await?)
     }
+}
+
+/// Fails if somebody else, such as the balancer, has moved a partition since the plan.
+fn check_current(state: &ClusterState, moves: &[Move]) -> Result<(), Error> {
+    for planned in moves.iter().filter(|it| it.is_planned()) {
+        let at = TopicPartition::new(&*planned.topic, planned.partition);
+        let target = state.partitions.get(&at).map(Partition::target);
+        // A confirmation may be repeated.
+        if target.as_ref().is_some_and(|it| *it != planned.current) && target != planned.replicas {
+            return Err(Error::outdated(format!("the replicas of {at} have changed")));
+        }
+    }
+    Ok(())
 }
 
 fn plan(state: &ClusterState, request: &PlanRequest) -> Result<Moves, Error> {
@@ -171,6 +193,17 @@ mod tests {
         assert_eq!(planned(&state, 2, &[3]).unwrap(), [[2, 1]]);
         state.kill(2);
         assert_eq!(planned(&state, 1, &[]).unwrap(), [[1], [3]]);
+    }
+
+    #[test]
+    fn a_plan_applies_only_to_the_replicas_that_it_was_made_for() {
+        let state = |replicas: &[i32]| ClusterState::example(3, &[replicas]);
+        let request =
+            PlanRequest { topic: "t".to_owned(), replication_factor: Some(1), exclude: Vec::new() };
+        let moves = plan(&state(&[1, 2]), &request).unwrap().moves;
+        let holds =
+            [&[1, 2][..], &[1], &[2, 3]].map(|it| check_current(&state(it), &moves).is_ok());
+        assert_eq!(holds, [true, true, false]);
     }
 
     #[test]

@@ -1,24 +1,28 @@
-//! Offset resets in two steps, so that exactly the previewed offsets are committed.
+//! Moves a group, a queue or a sink in two steps, so that exactly the previewed offsets are
+//! committed, and only from the previewed positions.
+//!
+//! A queue's position is its oldest unfinished job, which may be a delayed one far behind the
+//! others. A reset that repeats finished jobs is meant to go back, so it skips no unfinished one.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use kafka_protocol::error::ResponseError;
-use ottla_client::admin::{OffsetSpec, Refusal};
+use ottla_coordinator::share_state::Progress;
 use ottla_wire::base::{Offset, TopicPartition};
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Deserializer, Serialize};
 use utoipa::ToSchema;
 
 use super::topics::partitions_of;
 use super::{Int64, Viewer, all_accepted};
 use crate::groups::{GroupType, type_of};
-use crate::resets::{self, Target};
+use crate::resets::{self, Planned, Target};
 use crate::{Error, queues, share_offsets};
 
 /// Which offsets to move, and where.
 #[derive(Debug, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct ResetRequest {
-    /// By default, every topic in which the group has an offset.
+    /// By default, every topic in which a group has an offset, or that a sink reads.
     topic: Option<String>,
     /// By default, all partitions.
     partitions: Option<BTreeSet<i32>>,
@@ -42,34 +46,143 @@ enum ResetTarget {
 #[derive(Debug, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct NewOffsets {
-    offsets: Vec<NewOffset>,
+    /// One for each partition.
+    pub offsets: Vec<NewOffset>,
+    /// Why they cannot be committed now; ignored in a request.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub obstacle: Option<String>,
 }
 
-#[derive(Debug, Serialize, Deserialize, ToSchema)]
+/// The old and the new position in one partition.
+#[derive(Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
-struct NewOffset {
-    topic: String,
-    partition: i32,
-    offset: Int64,
-    /// The committed offset at the time of the preview; ignored in a request.
-    current: Option<Int64>,
+pub struct NewOffset {
+    /// The topic.
+    pub topic: String,
+    /// The partition.
+    pub partition: i32,
+    /// The next offset to read.
+    pub offset: Int64,
+    /// The position in the preview, or null for none. A request that has this field is refused
+    /// unless it still holds.
+    #[serde(default, deserialize_with = "present")]
+    #[schema(value_type = Option<Int64>)]
+    current: Option<Previewed>,
+    /// The number of finished offsets that are read again. It is checked like `current`.
+    pub repeated: Option<i64>,
+    /// The number of unfinished offsets that are passed over; ignored in a request.
+    pub skipped: Option<i64>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+struct Previewed(Option<Int64>);
+
+/// Tells null from a missing field.
+fn present<'de, D: Deserializer<'de>>(from: D) -> Result<Option<Previewed>, D::Error> {
+    Option::deserialize(from).map(|it| Some(Previewed(it)))
+}
+
+fn goes_back(offsets: &[NewOffset]) -> bool {
+    offsets.iter().any(|it| it.repeated > Some(0))
+}
+
+impl NewOffset {
+    /// The position in the preview.
+    pub fn current(&self) -> Option<i64> {
+        Some(self.current?.0?.0)
+    }
+
+    fn at(&self) -> TopicPartition {
+        TopicPartition::new(&*self.topic, self.partition)
+    }
+}
+
+/// What has the positions.
+#[derive(Debug, PartialEq, Eq)]
+pub enum Reader {
+    /// A group that does not exist yet.
+    Absent,
+    /// A classic, consumer or streams group.
+    Group,
+    /// A share group, with its state after each position, if the brokers tell that.
+    Queue(BTreeMap<TopicPartition, Progress>),
+    /// A sink, with the topics that it reads.
+    Sink(BTreeSet<String>),
+}
+
+/// Where a group, a queue or a sink would resume.
+#[derive(Debug)]
+pub struct Positions {
+    /// Which of those it is.
+    pub reader: Reader,
+    /// The next offset of each partition that has one.
+    pub offsets: BTreeMap<TopicPartition, Offset>,
+    /// Why it cannot be moved now.
+    pub obstacle: Option<String>,
+}
+
+impl Positions {
+    fn progress(&self, at: &TopicPartition) -> Option<&Progress> {
+        if let Reader::Queue(all) = &self.reader { all.get(at) } else { None }
+    }
+
+    /// The number of finished offsets from `offset` on.
+    fn finished_since(&self, at: &TopicPartition, offset: i64) -> Option<i64> {
+        let later = self.progress(at).into_iter().flat_map(Progress::finished);
+        let all = later.chain(std::iter::once(0..self.offsets.get(at)?.0));
+        Some(all.map(|range| (range.end - range.start.max(offset)).max(0)).sum())
+    }
+
+    /// The number of unfinished offsets before `offset`.
+    fn unfinished_before(&self, at: &TopicPartition, offset: i64) -> Option<i64> {
+        Some(offset - (self.finished_since(at, 0)? - self.finished_since(at, offset)?))
+    }
+
+    fn check_topic(&self, topic: &str) -> Result<(), Error> {
+        match &self.reader {
+            Reader::Sink(topics) if !topics.contains(topic) => {
+                Err(Error::NotFound(format!("the sink reads no topic {topic}")))
+            }
+            _ => Ok(()),
+        }
+    }
 }
 
 impl Viewer {
+    /// The positions of a group of any type, which need not exist yet.
+    pub async fn positions(&self, group: &str) -> Result<Positions, Error> {
+        let found = match self.describe_group(group).await {
+            Err(Error::NotFound(_)) => None,
+            Err(Error::Refused(it)) if it.error == ResponseError::GroupIdNotFound => None,
+            found => Some(found?),
+        };
+        let (reader, offsets) = match &found {
+            Some(it) if type_of(it) == GroupType::Share => {
+                let all = share_offsets::list_with_progress(&self.admin, group).await?;
+                let starts =
+                    all.iter().filter_map(|(at, it)| Some((at.clone(), it.start?))).collect();
+                let progress = all.into_iter().filter_map(|(at, it)| Some((at, it.progress?)));
+                (Reader::Queue(progress.collect()), starts)
+            }
+            Some(_) => (Reader::Group, self.admin.group_offsets(group).await?),
+            None if queues::awaits_first_worker(&self.admin, group).await? => {
+                (Reader::Queue(BTreeMap::new()), BTreeMap::new())
+            }
+            None => (Reader::Absent, BTreeMap::new()),
+        };
+        let has_members = found.is_some_and(|it| !it.members.is_empty());
+        let obstacle = has_members.then(|| format!("stop the members of {group} before a reset"));
+        Ok(Positions { reader, offsets, obstacle })
+    }
+
     /// Computes the offsets of a reset, within the range of each log. Changes nothing.
     pub async fn plan_reset(
         &self,
-        group: &str,
+        from: &Positions,
         request: &ResetRequest,
     ) -> Result<NewOffsets, Error> {
-        let committed = match self.describe_group(group).await.map(|it| type_of(&it)) {
-            Ok(GroupType::Share) => {
-                let all = share_offsets::list(&self.admin, group).await?.into_iter();
-                all.filter_map(|(at, it)| Some((at, it.start?))).collect()
-            }
-            _ => self.admin.group_offsets(group).await?,
-        };
-        let partitions = self.reset_scope(request, &committed).await?;
+        let committed = &from.offsets;
+        let partitions = self.reset_scope(request, from).await?;
         let targets = partitions.into_iter().filter_map(|at| {
             let target = match request.to {
                 ResetTarget::Earliest => Target::Earliest,
@@ -85,43 +198,83 @@ impl Viewer {
             topic: it.partition.topic.to_string(),
             partition: it.partition.partition,
             offset: Int64(it.offset),
-            current: committed.get(&it.partition).map(Int64::from),
+            current: Some(Previewed(committed.get(&it.partition).map(Int64::from))),
+            repeated: from.finished_since(&it.partition, it.offset),
+            skipped: from.unfinished_before(&it.partition, it.offset),
         });
-        Ok(NewOffsets { offsets: offsets.collect() })
+        let mut offsets = Vec::from_iter(offsets);
+        if goes_back(&offsets) {
+            for it in offsets.iter_mut().filter(|it| from.progress(&it.at()).is_some()) {
+                it.skipped = Some(0);
+            }
+        }
+        Ok(NewOffsets { offsets, obstacle: from.obstacle.clone() })
     }
 
-    /// Commits offsets for a group without members, which need not exist yet.
-    pub async fn commit_offsets(&self, group: &str, new: &NewOffsets) -> Result<(), Error> {
-        let found = self.describe_group(group).await;
-        if found.as_ref().is_ok_and(|it| !it.members.is_empty()) {
-            let message = Some(format!("stop the members of {group} before a reset"));
-            return Err(Refusal { error: ResponseError::NonEmptyGroup, message }.into());
+    /// Returns the offsets of `new`, if they can be committed and their preview still holds.
+    pub async fn check_reset(
+        &self,
+        from: &Positions,
+        new: &NewOffsets,
+    ) -> Result<BTreeMap<TopicPartition, Offset>, Error> {
+        if let Some(obstacle) = &from.obstacle {
+            return Err(Error::Conflict(obstacle.clone()));
         }
         if new.offsets.iter().any(|it| it.offset.0 < 0) {
             return Err(Error::Invalid("an offset cannot be negative".to_owned()));
         }
-        let each = new.offsets.iter();
-        let each =
-            each.map(|it| (TopicPartition::new(&*it.topic, it.partition), Offset(it.offset.0)));
-        let offsets: BTreeMap<_, _> = each.collect();
-        // The commit would retry a partition that does not exist, and change the others.
-        resets::look_up(&self.admin, offsets.keys().map(|at| (at, OffsetSpec::Latest))).await?;
-        if found.is_ok_and(|it| type_of(&it) == GroupType::Share)
-            || queues::awaits_first_worker(&self.admin, group).await?
-        {
-            return all_accepted(share_offsets::alter(&self.admin, group, &offsets).await??);
+        new.offsets.iter().try_for_each(|it| from.check_topic(&it.topic))?;
+        // This also finds a partition that does not exist. A commit would retry it, and change the
+        // others.
+        let targets = new.offsets.iter().map(|it| (it.at(), Target::Offset(it.offset.0)));
+        let planned = resets::plan(&self.admin, targets.collect()).await?;
+        for (wanted, Planned { partition, adjustment, .. }) in new.offsets.iter().zip(planned) {
+            let Some(Previewed(previewed)) = wanted.current else { continue };
+            let current = from.offsets.get(&partition).map(Int64::from);
+            let repeated = from.finished_since(&partition, wanted.offset.0);
+            let holds =
+                current == previewed && wanted.repeated.is_none_or(|it| repeated == Some(it));
+            // A confirmation may be repeated.
+            let is_applied = current == Some(wanted.offset) && repeated == Some(0);
+            if !holds && !is_applied {
+                return Err(Error::outdated(format!("the position in {partition} has moved")));
+            }
+            if adjustment.is_some() {
+                let offset = wanted.offset.0;
+                return Err(Error::outdated(format!("{partition} has lost offset {offset}")));
+            }
         }
-        all_accepted(self.admin.reset_group_offsets(group, &offsets).await?)
+        Ok(new.offsets.iter().map(|it| (it.at(), Offset(it.offset.0))).collect())
+    }
+
+    /// Moves a group without members, whose positions are `from`.
+    pub async fn reset_group(
+        &self,
+        group: &str,
+        from: &Positions,
+        new: &NewOffsets,
+    ) -> Result<(), Error> {
+        let offsets = self.check_reset(from, new).await?;
+        if !matches!(from.reader, Reader::Queue(_)) {
+            return all_accepted(self.admin.reset_group_offsets(group, &offsets).await?);
+        }
+        let keeps_earlier_jobs = goes_back(&new.offsets);
+        let states = offsets.into_iter().map(|(at, offset)| {
+            let kept = from.progress(&at).filter(|_| keeps_earlier_jobs);
+            (at, kept.map_or_else(|| Progress::new(offset, []), |it| it.below(offset)))
+        });
+        all_accepted(share_offsets::replace(&self.admin, group, &states.collect()).await??)
     }
 
     async fn reset_scope(
         &self,
         request: &ResetRequest,
-        committed: &BTreeMap<TopicPartition, Offset>,
+        from: &Positions,
     ) -> Result<Vec<TopicPartition>, Error> {
-        let topics: BTreeSet<&str> = match &request.topic {
-            Some(topic) => [topic.as_str()].into(),
-            None => committed.keys().map(|at| &*at.topic).collect(),
+        let topics: BTreeSet<&str> = match (&request.topic, &from.reader) {
+            (Some(topic), _) => from.check_topic(topic).map(|()| [topic.as_str()].into())?,
+            (None, Reader::Sink(topics)) => topics.iter().map(String::as_str).collect(),
+            (None, _) => from.offsets.keys().map(|at| &*at.topic).collect(),
         };
         let mut all = Vec::new();
         for topic in topics {

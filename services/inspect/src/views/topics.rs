@@ -20,8 +20,6 @@ use utoipa::ToSchema;
 use super::{Int64, Viewer, name_of, optional};
 use crate::Error;
 use crate::lag::{offsets, stable_offsets};
-use crate::space::check_trim;
-use crate::trim::delete_records;
 
 /// A longer list has no cleanup policies. For each topic, a broker resolves all settings and
 /// reserves memory for them, however few are requested.
@@ -85,14 +83,6 @@ impl Viewer {
         let ends: BTreeMap<_, _> = topic.partitions.iter().filter_map(end_of).collect();
         let stable_ends = optional(stable_offsets(&self.admin, ends.keys())).await;
         Ok(Topic { held_back: self.held_back(&ends, stable_ends).await, ..topic })
-    }
-
-    /// Deletes all records of a topic, unless that frees nothing on a full disk.
-    pub async fn empty_topic(&self, name: &str, ignored: &[&str]) -> Result<(), Error> {
-        let all: BTreeMap<_, _> =
-            partitions_of(&self.metadata(name).await?).map(|at| (at, Offset(-1))).collect();
-        check_trim(&self.admin, &all, ignored).await?;
-        delete_records(&self.admin, name, &all).await
     }
 
     pub(super) async fn metadata(&self, name: &str) -> Result<MetadataResponseTopic, Error> {

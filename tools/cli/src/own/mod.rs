@@ -7,6 +7,7 @@ mod connection;
 pub(super) mod context;
 pub(super) mod doctor;
 pub(super) mod install_links;
+pub(super) mod rewind;
 pub(super) mod scrub;
 pub(super) mod sim;
 pub(super) mod top;

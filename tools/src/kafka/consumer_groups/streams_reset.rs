@@ -89,15 +89,9 @@ async fn reset(given: &ParsedArgs, out: &mut Out) -> Result<(), ActionError> {
     let client = &Client::from_config(config);
     let numbers = &Numbers::read(given)?;
     let group = given.value("application-id")?.unwrap_or_default();
-    let members = members(admin, group).await?;
-    if !members.is_empty() && !given.has("force") {
-        let members = counted(members.len(), "member");
-        return Err(ActionError::Failed(format!(
-            "{group} still has {members}: stop all instances, or add --force if they were killed"
-        )));
-    }
+    removable_members(given, admin, group).await?;
     if given.has("retire") {
-        return retire(given, out, admin, client, members).await;
+        return retire(given, out, admin, client).await;
     }
     let topics = admin.list_topics().await.map_err(Stop::from)?;
     let topics = topics.iter().filter_map(|it| Some((it.name.as_ref()?.as_str(), &it.partitions)));
@@ -148,7 +142,7 @@ async fn reset(given: &ParsedArgs, out: &mut Out) -> Result<(), ActionError> {
         return Ok(out.line("Dry run: nothing was changed.")?);
     }
     given.confirm(&format!("Delete the state of {group}"))?;
-    remove(admin, group, members).await?;
+    remove_members(given, admin, group).await?;
     commit(admin, group, &offsets).await?;
     for topic in internal {
         delete(admin, topic).await?;
@@ -217,7 +211,6 @@ async fn retire(
     out: &mut Out,
     admin: &Admin,
     client: &Client,
-    members: Vec<GroupMember>,
 ) -> Result<(), ActionError> {
     let group = given.value("application-id")?.unwrap_or_default();
     let topic = client.topic::<String, String>(&format!("{group}{DEFINITIONS_SUFFIX}"));
@@ -240,7 +233,7 @@ async fn retire(
         return Ok(out.line("Dry run: nothing was changed.")?);
     }
     given.confirm(&format!("Delete the state of these steps of {group}"))?;
-    remove(admin, group, members).await?;
+    remove_members(given, admin, group).await?;
     for name in &retired {
         delete(admin, name).await?;
         topic.delete(name).await.map_err(failed)?;
@@ -291,7 +284,25 @@ async fn members(admin: &Admin, group: &str) -> Result<Vec<GroupMember>, Stop> {
     }
 }
 
-async fn remove(admin: &Admin, group: &str, members: Vec<GroupMember>) -> Result<(), Stop> {
+/// Fails if there are members, unless `--force` allows removing them.
+async fn removable_members(
+    given: &ParsedArgs,
+    admin: &Admin,
+    group: &str,
+) -> Result<Vec<GroupMember>, Stop> {
+    let members = members(admin, group).await?;
+    if !members.is_empty() && !given.has("force") {
+        let members = counted(members.len(), "member");
+        return Err(Stop::error(format!(
+            "{group} still has {members}: stop all instances, or add --force if they were killed"
+        )));
+    }
+    Ok(members)
+}
+
+/// Looks again, because an instance may have started while the user was asked.
+async fn remove_members(given: &ParsedArgs, admin: &Admin, group: &str) -> Result<(), Stop> {
+    let members = removable_members(given, admin, group).await?;
     if members.is_empty() {
         return Ok(());
     }

@@ -79,7 +79,7 @@ async fn guard(given: &ParsedArgs, address: &str, command: &Command) -> Result<(
     let targets = move || roots.iter().map(|root| block_on(cluster_at(root))).collect();
     // Ask on another thread, so that the session keeps sending pings meanwhile.
     let asked = actix_rt::task::spawn_blocking(move || line.guard(TOOL.actions, targets));
-    asked.await.map_err(Stop::error)?
+    asked.await.map_err(Stop::error)?.map(drop)
 }
 
 /// The cluster whose chroot is `root`: its brokers, or its id while none of them is running.

@@ -2,9 +2,9 @@
 
 mod copy;
 mod resources;
-mod rest;
-mod server;
-mod show;
+pub(super) mod rest;
+pub(super) mod server;
+pub(super) mod show;
 mod snapshot;
 
 use std::path::{Path, PathBuf};
@@ -79,11 +79,11 @@ enum Action {
     Pause(Named),
     /// Resume a paused or stopped connector
     Resume(Named),
-    /// Stop a connector, so that its offsets can be reset
+    /// Stop a connector, so that it can be rewound or reset
     Stop(Named),
     /// Restart a connector's tasks
     Restart(Named),
-    /// Show a connector's offsets
+    /// Show where a connector would resume; `ottla rewind` moves a sink
     Offsets {
         #[command(flatten)]
         named: Named,

@@ -6,13 +6,13 @@ use ottla_tools::kit::http_access::HttpServer;
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use serde_json::Value;
 
-pub(super) struct Rest(pub(super) HttpServer);
+pub(in crate::own) struct Rest(pub(in crate::own) HttpServer);
 
 pub(super) fn encoded(name: &str) -> String {
     utf8_percent_encode(name, NON_ALPHANUMERIC).to_string()
 }
 
-pub(super) fn path_of(connector: &str, route: &str) -> String {
+pub(in crate::own) fn path_of(connector: &str, route: &str) -> String {
     format!("/connectors/{}{route}", encoded(connector))
 }
 
@@ -21,11 +21,11 @@ impl Rest {
         Self(self.0.with_timeout(timeout))
     }
 
-    pub(super) async fn get(&self, path: &str) -> Result<Value, String> {
+    pub(in crate::own) async fn get(&self, path: &str) -> Result<Value, String> {
         self.call("GET", path, None).await
     }
 
-    pub(super) async fn call(
+    pub(in crate::own) async fn call(
         &self,
         method: &str,
         path: &str,

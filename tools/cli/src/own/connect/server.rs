@@ -25,7 +25,7 @@ pub(crate) struct Options {
     #[arg(long, global = true, value_name = "NAME[:PASSWORD]")]
     user: Option<String>,
     #[command(flatten)]
-    connection: Connection,
+    pub(in crate::own) connection: Connection,
 }
 
 /// Completes an address without a scheme: a client that uses TLS for Kafka does so for HTTP too.
@@ -39,7 +39,7 @@ fn with_scheme(address: &str, settings: &Properties) -> String {
 }
 
 impl Options {
-    pub(super) async fn connect(&self) -> Result<Rest, String> {
+    pub(in crate::own) async fn connect(&self) -> Result<Rest, String> {
         let rest = match self.known_server().await? {
             Some(server) => Rest(server),
             None => self.discover(&self.connection.cluster()?).await?,

@@ -40,7 +40,7 @@ pub(super) fn warn_of_ignored(response: &Value) {
 }
 
 /// Aligns the fields `columns` of each row.
-pub(super) fn table(columns: &[&str], rows: &[Value]) -> String {
+pub(in crate::own) fn table(columns: &[&str], rows: &[Value]) -> String {
     let mut lines = vec![String::new(); rows.len() + 1];
     for column in columns {
         let cells =
