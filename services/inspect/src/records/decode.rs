@@ -2,6 +2,7 @@
 
 use std::borrow::Cow;
 use std::collections::VecDeque;
+use std::str::Utf8Error;
 use std::sync::Arc;
 
 use base64::Engine;
@@ -27,6 +28,8 @@ const SHORT_PREVIEW_BYTES: usize = 1 << 10;
 const TEXT_BYTES: usize = 8 << 20;
 /// Each unknown schema id costs a round trip, and binary data can look like any number of them.
 const MAX_UNKNOWN_IDS: usize = 256;
+/// Shorter bytes that are not UTF-8 could be a number, a hash or a UUID.
+const MIN_DAMAGED_TEXT_BYTES: usize = 32;
 
 /// How bytes correspond to text. Numbers are big-endian, as in Kafka's serializers.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
@@ -161,10 +164,28 @@ impl<'a> Decoded<'a> {
         let is_control = |byte: u8| (byte < b' ') & !matches!(byte, b'\t' | b'\n' | b'\r' | 0x1b);
         // Without an early exit, the compiler vectorizes this.
         let is_binary = bytes.iter().fold(false, |found, byte| found | is_control(*byte));
-        match str::from_utf8(bytes) {
-            Ok(text) if !is_binary => Self::new(DataFormat::Auto, text),
-            _ => Self::new(DataFormat::Hex, hex(bytes)),
+        let text = if is_binary { None } else { Self::text(DataFormat::Auto, bytes).ok() };
+        text.unwrap_or_else(|| Self::new(DataFormat::Hex, hex(bytes)))
+    }
+
+    /// Reads UTF-8. JSON or a line of text with a few other bytes, as from Latin-1, gets U+FFFD for
+    /// those and an error, so that the rest can still be read and searched.
+    fn text(format: DataFormat, bytes: &'a [u8]) -> Result<Self, Utf8Error> {
+        let error = match str::from_utf8(bytes) {
+            Ok(text) => return Ok(Self::new(format, text)),
+            Err(error) => error,
+        };
+        let lossy = Self::new(format, String::from_utf8_lossy(bytes));
+        let is_mostly_text = bytes.len() >= MIN_DAMAGED_TEXT_BYTES
+            && lossy.text.matches(char::REPLACEMENT_CHARACTER).count() <= bytes.len() / 10;
+        let is_json = || {
+            lossy.text.trim_start().starts_with(['{', '['])
+                && serde_json::from_str::<IgnoredAny>(&lossy.text).is_ok()
+        };
+        if !is_mostly_text && !is_json() {
+            return Err(error);
         }
+        Ok(Self { error: Some(format!("byte {} is not UTF-8", error.valid_up_to() + 1)), ..lossy })
     }
 
     /// Whether the text is to be read as JSON, provided that it is valid.
@@ -374,11 +395,12 @@ pub(super) fn decode_plain(bytes: &[u8], format: DataFormat) -> Result<Decoded<'
     }
     let text = match format {
         DataFormat::Text | DataFormat::Json => {
-            let text = str::from_utf8(bytes).map_err(|error| error.to_string())?;
+            let decoded = Decoded::text(format, bytes).map_err(|error| error.to_string())?;
             if format == DataFormat::Json {
-                serde_json::from_str::<IgnoredAny>(text).map_err(|it| format!("not JSON: {it}"))?;
+                let json = serde_json::from_str::<IgnoredAny>(&decoded.text);
+                json.map_err(|it| format!("not JSON: {it}"))?;
             }
-            return Ok(Decoded::new(format, text));
+            return Ok(decoded);
         }
         DataFormat::Hex => hex(bytes),
         DataFormat::Base64 => BASE64_STANDARD.encode(bytes),

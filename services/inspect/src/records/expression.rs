@@ -18,6 +18,8 @@ use serde::de::{Deserializer, IgnoredAny, MapAccess, Visitor};
 use serde_json::value::RawValue;
 use tokio::time::Instant;
 
+use super::times;
+
 const MAX_BYTES: usize = 2048;
 const MAX_NESTING: u16 = 12;
 const MAX_DEPTH: usize = 24;
@@ -81,6 +83,7 @@ impl Expression {
         if depth > MAX_DEPTH {
             return Err(format!("it has more than {MAX_DEPTH} levels"));
         }
+        times::resolve(node, crate::now_ms())?;
         let children: Vec<&mut IdedExpr> = match &mut node.expr {
             Expr::Ident(name) => return self.note_use(name, None),
             Expr::Select(select) => match &select.operand.expr {
@@ -147,6 +150,7 @@ impl Expression {
         _ = context.add_function(MATCHES, move |text: Arc<String>, index: u64| {
             patterns.get(index as usize).is_some_and(|it| it.is_match(&text))
         });
+        times::add_function(&mut context);
         context
     }
 
@@ -291,6 +295,24 @@ mod tests {
             ("value.id", None),
         ] {
             assert_eq!(test(filter, json, Duration::from_secs(600)), expected, "{filter}");
+        }
+    }
+
+    #[test]
+    fn times_are_written_as_dates() {
+        for (filter, json, expected) in [
+            ("timestamp >= '2026-12-01'", "1796083200000", Some(true)),
+            ("timestamp >= timestamp('2026-12-01')", "1796083199999", Some(false)),
+            ("'2026-12-01T01:00:00+01:00' == timestamp", "1796083200000", Some(true)),
+            ("timestamp > '2h'", "1000", Some(false)),
+            ("value.ms == timestamp('2026-12-01')", r#"{"ms":1796083200000}"#, Some(true)),
+            ("timestamp(value.at) < '2026-12-01'", r#"{"at":"2026-12-01T00:30+01"}"#, Some(true)),
+            ("timestamp(value.at) < '2026-12-01'", r#"{"at":"soon"}"#, None),
+        ] {
+            assert_eq!(test(filter, json, Duration::from_secs(600)), expected, "{filter}");
+        }
+        for filter in ["timestamp > 'December'", "timestamp > 2026-12-10", "timestamp('') > 0"] {
+            assert!(Expression::parse(filter).is_err(), "{filter}");
         }
     }
 

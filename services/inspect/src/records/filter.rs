@@ -6,13 +6,13 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use cel::{Context, Value};
-use memchr::memmem::Finder;
 use ottla_client::ConsumerRecord;
 use ottla_registry::Part;
 use serde::Deserialize;
 use tokio::time::Instant;
 use utoipa::IntoParams;
 
+use super::contains::SearchText;
 use super::decode::{DataFormat, Decoded, Decoder, field};
 use super::error::{Error, Result, invalid};
 use super::expression::{self, Expression, Fields};
@@ -37,37 +37,6 @@ pub struct Criteria {
     pub filter: String,
     /// `read_committed`, the default, or `read_uncommitted`.
     pub isolation: Option<String>,
-}
-
-/// The text that a record must contain.
-struct SearchText {
-    finder: Finder<'static>,
-    ignore_case: bool,
-}
-
-impl SearchText {
-    fn new(text: &str, ignore_case: bool) -> Self {
-        let needle =
-            if ignore_case { lowercase(text.as_bytes()) } else { text.as_bytes().to_vec() };
-        Self { finder: Finder::new(&needle).into_owned(), ignore_case }
-    }
-
-    fn is_in(&self, bytes: &[u8]) -> bool {
-        match self.ignore_case {
-            true => self.finder.find(&lowercase(bytes)).is_some(),
-            false => self.finder.find(bytes).is_some(),
-        }
-    }
-}
-
-/// Converts each character alone, so that a part of a text gives a part of the result.
-fn lowercase(bytes: &[u8]) -> Vec<u8> {
-    if bytes.is_ascii() {
-        return bytes.to_ascii_lowercase();
-    }
-    let text: String =
-        String::from_utf8_lossy(bytes).chars().flat_map(char::to_lowercase).collect();
-    text.into_bytes()
 }
 
 /// The criteria and the decoder of a request.

@@ -3,10 +3,13 @@
 //! Any record may bring a new field, so the header is known only after the last. Until then the
 //! rows wait in a file, each behind its length and its number of cells.
 
+use std::borrow::Cow;
 use std::fmt::{self, Write as _};
 use std::fs::File;
 use std::io::{self, BufRead, BufReader, BufWriter, Read, Seek, Write};
 
+use base64::Engine;
+use base64::prelude::BASE64_STANDARD;
 use bytes::Bytes;
 use ottla_client::ConsumerRecord;
 use ottla_schema::{compact_json, iso_timestamp};
@@ -85,11 +88,17 @@ impl FlatTable {
             self.set(timestamp, Cell::Literal(&time));
         }
         self.set_bytes(key, shown.key.as_ref(), stored.key != shown.key);
-        let text = shown.value.as_deref().and_then(|it| str::from_utf8(it).ok());
-        match text.and_then(members) {
-            Some(members) => self.set_members(&mut String::new(), &members, 1),
-            None if shown.value.is_none() => {}
-            None => self.set_bytes(VALUE, shown.value.as_ref(), stored.value != shown.value),
+        if let Some(bytes) = &shown.value {
+            let text = String::from_utf8_lossy(bytes);
+            match members(&text) {
+                Some(members) => {
+                    self.set_members(&mut String::new(), &members, 1);
+                    if matches!(text, Cow::Owned(_)) {
+                        self.set_base64(VALUE, bytes);
+                    }
+                }
+                None => self.set_bytes(VALUE, Some(bytes), stored.value != shown.value),
+            }
         }
         for header in &stored.headers {
             let name = format!("_header.{}", String::from_utf8_lossy(&header.key));
@@ -105,9 +114,20 @@ impl FlatTable {
             Some(it) if it.format == DataFormat::Hex => {
                 self.set(name, Cell::Text(&format!("0x{}", it.text)));
             }
-            Some(it) => self.set(name, Cell::Text(&it.text)),
+            Some(it) => {
+                self.set(name, Cell::Text(&it.text));
+                if let Some(bytes) = bytes.filter(|_| it.error.is_some()) {
+                    self.set_base64(name, bytes);
+                }
+            }
             None => self.set(name, Cell::Null),
         }
+    }
+
+    /// Keeps the bytes of a text that is not quite UTF-8, in a column such as `_value_base64`.
+    fn set_base64(&mut self, name: &str, bytes: &[u8]) {
+        let name = format!("_{}_base64", name.trim_start_matches('_'));
+        self.set(&name, Cell::Text(&BASE64_STANDARD.encode(bytes)));
     }
 
     /// Sets a cell for each member, whose name follows `path`.
