@@ -255,6 +255,9 @@ fn lag_is_the_same_everywhere_and_never_zero_when_unknown() {
     cluster.assert_lag(&lower_bound);
     let report = cluster.run("doctor").out;
     assert!(report.contains(&format!("g: its lag is {lower_bound}:")), "{report}");
+    let partial = cluster.run("consume t --to-end --command-property default.api.timeout.ms=3000");
+    assert_eq!((partial.code, partial.out.lines().count()), (1, (ends[0] + ends[1]) as usize));
+    assert!(partial.err.contains("WARN t-2 has no leader"), "{partial:?}");
     cluster.succeed(&reset("0,1", "latest"), "");
     cluster.assert_lag("unknown");
     assert_eq!(cluster.metric("kafka_consumergroup_group_max_lag_seconds"), None);

@@ -104,6 +104,9 @@ pub(super) async fn consume(
     config: ConsumerConfig,
     out: &mut Out,
 ) -> Result<(), Stop> {
+    if options.start == Some(Start::Stored) && config.group.is_none() {
+        return Err(fatal("-o stored needs a group: add -X group.id=GROUP, or use -G"));
+    }
     let printer = Printer::new(options)?;
     let admin = Admin::start(config.client.clone())?;
     let topic = options.topic.as_deref().unwrap_or_default();
@@ -252,7 +255,7 @@ impl<'a> Reading<'a> {
                 consumer.seek_to(&all, SeekTo::Beginning).map_err(failed)?;
             }
             (None, Some(Start::End)) => consumer.seek_to(&all, SeekTo::End).map_err(failed)?,
-            // Without a group there are no stored offsets, so the reset policy applies.
+            // An assigned partition starts at the offset of `group.id`.
             (None, Some(Start::Stored)) => {}
             (None, Some(Start::At(offset))) => {
                 for partition in &all {

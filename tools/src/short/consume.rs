@@ -7,9 +7,11 @@ use ottla_client::Admin;
 use ottla_client::admin::OffsetSpec;
 use ottla_config::spelling::time_ms;
 use ottla_inspect::lag;
+use ottla_inspect::records::Period;
+use ottla_wire::base::TopicPartition;
 
 use crate::clients::producing::now_ms;
-use crate::kafka::console_consumer::{self, Limit, Range, Start, is_table};
+use crate::kafka::console_consumer::{self, Range, Start, is_table};
 use crate::kit::{self, Action, Added, Kind, Out, ParsedArgs, Spec, Stop, Tool, block_on};
 
 /// The definition of `ottla consume`.
@@ -25,11 +27,12 @@ pub const TOOL: Tool = Tool {
 const WARNING_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The options shown in the help: those needed to inspect records.
-const SHOWN: [&str; 26] = [
+const SHOWN: [&str; 27] = [
     "new",
     "tail",
     "since",
     "until",
+    "stop-early",
     "to-end",
     "contains",
     "ignore-case",
@@ -61,6 +64,7 @@ fn spec() -> Spec {
             "orders --new",
             "orders --tail 5",
             "orders --since 2h --until 1h",
+            "orders --since 2026-12-01 --until 2027-01-01",
             "orders --to-end --filter 'value.cents > 1000'",
             "customers --with-key 007 --latest",
             "orders --max-messages 10 --key",
@@ -75,15 +79,12 @@ fn spec() -> Spec {
         .ottla_only()
         .value("tail", Kind::Integer, "count", "Start with the last records of each partition.")
         .ottla_only()
-        .value("since", Kind::Text, "time", "Start at an age (30m, 2h, 7d) or a UTC time.")
+        .value("since", Kind::Text, "time", "Only records from an age (2h, 7d) or a UTC time on.")
         .ottla_only()
-        .value(
-            "until",
-            Kind::Text,
-            "time",
-            "Stop each partition at its first later record, even if older ones follow.",
-        )
-        .more("To get those too, use --to-end --filter 'timestamp <= MILLISECONDS' instead.")
+        .value("until", Kind::Text, "time", "Only records up to this time. Exits after them.")
+        .more("With --group, a partition ends at its first later record.")
+        .ottla_only()
+        .flag("stop-early", "End a partition at its first record after --until, missing late ones.")
         .ottla_only()
         .flag("to-end", "Exit after the records that exist now.")
         .ottla_only()
@@ -127,6 +128,9 @@ fn run(given: &ParsedArgs, out: &mut Out) -> Result<(), Stop> {
     if given.has("ignore-case") && !given.has("contains") {
         return Err(given.usage("--ignore-case needs --contains"));
     }
+    if given.has("stop-early") && !given.has("until") {
+        return Err(given.usage("--stop-early needs --until"));
+    }
     if is_table(given)? {
         // The header needs all records, so the table must end, and nothing may be committed early.
         let unfit = ["new", "group", "formatter", "key-deserializer", "value-deserializer"];
@@ -136,9 +140,9 @@ fn run(given: &ParsedArgs, out: &mut Out) -> Result<(), Stop> {
     } else if given.has("keep-formulas") {
         return Err(given.usage("--keep-formulas needs --output csv"));
     }
-    let range = range(given)?;
+    let mut range = range(given)?;
     if let Some(topic) = given.value("topic")? {
-        block_on(check_start(given, topic))?;
+        block_on(fit_to_topic(given, topic, &mut range))?;
     }
     let warning =
         async { _ = tokio::time::timeout(WARNING_TIMEOUT, warn_if_held_back(given)).await };
@@ -158,11 +162,11 @@ fn range(given: &ParsedArgs) -> Result<Range, Stop> {
         return Err(given.usage("--until is before the start; an age such as 1h is in the past"));
     }
     let ends_now = given.has("to-end") || given.has("latest") || is_table(given)?;
-    let follow_until = if ends_now { Some(0) } else { until };
-    let until = until.unwrap_or(i64::MAX);
     Ok(Range {
         start: given.number("tail")?.map(Start::Tail).or(since.map(Start::Since)),
-        limit: follow_until.map(|follow_until| Limit { until, follow_until }),
+        period: Period::new(since, until, given.has("stop-early")),
+        follow_until: if ends_now { Some(0) } else { until },
+        offline: Vec::new(),
     })
 }
 
@@ -180,14 +184,23 @@ async fn warn_if_held_back(given: &ParsedArgs) -> Result<(), Stop> {
     Ok(())
 }
 
-/// Validates the topic, partition and offset. After a typo the consumer would wait forever, and the
-/// broker might auto-create the topic.
-async fn check_start(given: &ParsedArgs, topic: &str) -> Result<(), Stop> {
+/// Validates the topic, partition and offset, and completes the range. After a typo the consumer
+/// would wait forever, and the broker might auto-create the topic.
+async fn fit_to_topic(given: &ParsedArgs, topic: &str, range: &mut Range) -> Result<(), Stop> {
     // `client_with` does not warn about unused settings. The console consumer does that later, once
     // it has read its own settings.
     let admin = Admin::start(given.client_with(&given.properties()?)?)?;
     let only = given.number("partition")?;
     let partitions = kit::partitions(&admin, topic, only).await?;
+    let described = admin.describe_topics(&[topic.to_owned()], i32::MAX).await.unwrap_or_default();
+    for found in described.into_iter().flatten().flat_map(|it| it.partitions) {
+        if found.leader.is_none() && only.is_none_or(|only| only == found.partition) {
+            let partition = TopicPartition::new(topic, found.partition);
+            eprintln!("WARN {partition} has no leader; waiting for it");
+            range.offline.push(partition);
+        }
+    }
+    range.period = range.period.in_topic(&admin, topic).await;
     let Some(at) = only.and(partitions.first()) else { return Ok(()) };
     let Some(Ok(wanted)) = given.value("offset")?.map(str::parse::<i64>) else { return Ok(()) };
     let offset = async |spec| {

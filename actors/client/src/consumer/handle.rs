@@ -161,6 +161,13 @@ impl Consumer {
         self.shared.lock().fetcher.limits = Some(limits);
     }
 
+    /// Lets later fetches skip, without decompressing them, the batches that have only earlier
+    /// timestamps. Internal to Ottla.
+    #[doc(hidden)]
+    pub fn skip_batches_before(&self, timestamp: i64) {
+        self.shared.lock().fetcher.min_timestamp = timestamp;
+    }
+
     /// Waits for the next record, without a timeout. Cancel safe: dropping the future loses no
     /// records.
     ///

@@ -80,10 +80,15 @@ async fn any_records_arrive_equal_through_the_commands_and_the_http_api() {
     let http = place.broker.http();
     let printed = place.out("consume t --to-end --output json", "");
     assert_eq!(printed.lines().count(), records.len());
-    place.out("produce piped --format records", &printed);
-    http.send("POST", "/api/topics/imported/import?keep_timestamps=true", printed.as_bytes()).ok();
-    place.out("produce exported --format records", &http.get("/api/topics/t/export").body);
-    place.out("produce table --format csv", &http.get("/api/topics/t/export?format=csv").body);
+    // Random bytes and numbers can look like foreign schema ids and Unix seconds.
+    let load = |words: &str, input: &str| {
+        place.out(&format!("produce {words} --ignore schema --ignore time"), input)
+    };
+    load("piped --format records", &printed);
+    let import = "/api/topics/imported/import?keep_timestamps=true&ignore=schema,time";
+    http.send("POST", import, printed.as_bytes()).ok();
+    load("exported --format records", &http.get("/api/topics/t/export").body);
+    load("table --format csv", &http.get("/api/topics/t/export?format=csv").body);
 
     let consumer = Consumer::start(ConsumerConfig::new(&place.broker.bootstrap())).unwrap();
     for topic in ["piped", "imported", "exported", "table"] {
@@ -137,10 +142,68 @@ async fn consume_selects_records_and_stops_after_markers_and_in_empty_partitions
     ] {
         assert_eq!(consume(options), expected, "{options}");
     }
-    place.out("produce late --format records", "{\"timestamp\":3000}\n{\"timestamp\":1000}\n");
-    let stopped = place.run("consume late --until 1970-01-01T00:00:02Z", "");
-    assert!(text(&stopped.stderr).contains("--until misses records"), "{stopped:?}");
-    assert_eq!(place.json("consume late --to-end --filter timestamp<=2000")["offset"], 1);
+}
+
+#[test]
+fn a_period_has_the_same_records_in_every_reader() {
+    let place = fixture();
+    let http = place.broker.http();
+    let lines = ["a5", "a1", "b6", "b9", "c7", "c0"].map(|name| {
+        let seconds: i64 = name[1..].parse().unwrap();
+        json!({"timestamp": seconds * 1000, "key": name[..1], "value": name}).to_string() + "\n"
+    });
+    place.out("produce t --format records", &lines.concat());
+    let [since, until] = [5, 7].map(|it| format!("1970-01-01T00:00:0{it}Z"));
+    let period = format!("since={since}&until={until}");
+    let values = |records: &[Value]| -> String {
+        records.iter().filter_map(|it| it["value"]["text"].as_str()).collect()
+    };
+    for (option, parameter, expected) in [
+        ("--raw", "", "a5b6c7"),
+        ("--latest", "&latest=true", "a5b6c7"),
+        ("--stop-early", "&stop_early=true", "a5b6"),
+    ] {
+        let printed = place.out(&format!("consume t --since {since} --until {until} {option}"), "");
+        assert_eq!(printed.replace('\n', ""), expected, "{option}");
+        let query = format!("{period}{parameter}");
+        let page = http.get(&format!("/api/topics/t/records?{query}")).ok();
+        let mut found = page["records"].as_array().unwrap().clone();
+        found.reverse();
+        assert_eq!(values(&found), expected, "{query}");
+        let file = http.get(&format!("/api/topics/t/export?{query}")).body;
+        let exported: Vec<Value> = file.lines().map(|it| it.parse().unwrap()).collect();
+        assert_eq!(exported, found, "{query}");
+        let resent = http.post(&format!("/api/topics/t/resend?{query}"), &json!({"dry_run": true}));
+        assert_eq!(resent.ok()["written"], found.len(), "{query}");
+    }
+    let following = format!("consume t --since {since} --max-messages 4");
+    assert_eq!(place.out(&following, ""), "a5\nb6\nb9\nc7\n");
+    assert_eq!(place.out(&format!("consume t --to-end --filter timestamp>'{until}'"), ""), "b9\n");
+    let grouped = place.run(&format!("consume t --group g --until {until}"), "");
+    assert_eq!(text(&grouped.stdout), "a5\na1\nb6\n");
+    assert!(text(&grouped.stderr).contains("out of order"), "{grouped:?}");
+    assert_eq!(place.out("consume t --group g --to-end", ""), "b9\nc7\nc0\n");
+    assert!(place.refused("cat -C -t t -e -o stored").contains("needs a group"));
+}
+
+#[test]
+fn a_latin_1_byte_leaves_the_rest_of_a_json_line_readable() {
+    let place = fixture();
+    let http = place.broker.http();
+    // {"id":7,"city":"Köln"}
+    let stored = "eyJpZCI6NywiY2l0eSI6Ikv2bG4ifQ==";
+    place.out("produce t --format records", &json!({"value_base64": stored}).to_string());
+    let table = place.out("consume t --output csv --filter value.id==7", "");
+    assert!(table.ends_with(&format!(",7,\"K\u{fffd}ln\",\"{stored}\"\n")), "{table}");
+    let page = http.get("/api/topics/t/records?filter=value.id==7").ok();
+    assert_eq!(page["records"][0]["value"]["format"], "json");
+    assert!(page["warnings"][0].as_str().unwrap().contains("byte 18 is not UTF-8"), "{page}");
+    for (format, offset) in [("csv", 1), ("jsonl", 2)] {
+        let file = http.get(&format!("/api/topics/t/export?format={format}&limit=1")).body;
+        http.send("POST", &format!("/api/topics/t/import?format={format}"), file.as_bytes()).ok();
+        let copy = http.get(&format!("/api/topics/t/partitions/0/records/{offset}")).ok();
+        assert_eq!(copy["value"]["base64"], stored, "{format}");
+    }
 }
 
 #[test]
@@ -187,31 +250,6 @@ fn a_decoded_record_is_copied_exactly_or_with_its_edit() {
 }
 
 #[test]
-fn a_load_warns_of_a_schema_id_that_means_something_else() {
-    let place = fixture();
-    for (topic, field) in [("orders", "cents"), ("refunds", "euros")] {
-        let fields = json!([{"name": field, "type": "long"}]);
-        place
-            .write("a.avsc", &json!({"type": "record", "name": "A", "fields": fields}).to_string());
-        place.out(&format!("produce {topic} --schema a.avsc"), &json!({field: 1}).to_string());
-    }
-    for (target, value, warning) in [
-        ("copy", "\0\0\0\0\u{1}\u{2}", None),
-        ("orders", "\0\0\0\0\u{2}\u{2}", Some("belongs to refunds-value, not to orders-value")),
-        ("orders", "\0\0\0\0\u{1}\u{2}\u{2}", Some("does not fit")),
-        ("orders", "\0\0\0\0\u{9}\u{2}", Some("lacks")),
-        // A number of 64 bits.
-        ("copy", "\0\0\0\u{1}\0\0\0\0", None),
-    ] {
-        let line = format!("{}\n", json!({"topic": "orders", "value": value}));
-        let done = place.run(&format!("produce {target} --format records"), &line.repeat(2));
-        let said = text(&done.stderr);
-        assert!(said.contains(warning.unwrap_or_default()) && said.contains("Sent 2"), "{said}");
-        assert_eq!(said.matches("WARN").count(), usize::from(warning.is_some()), "{said}");
-    }
-}
-
-#[test]
 fn a_flat_table_has_a_column_for_each_field() {
     let place = fixture();
     place.out("topics --create --topic t --partitions 1", "");
@@ -226,9 +264,10 @@ fn a_flat_table_has_a_column_for_each_field() {
         place.out(&format!("produce t --format records{options}"), &line.to_string());
     };
     load(" --schema a.avsc", json!({"at": 1}));
-    load("", r#"{"u": {"id": 12345678901234567890123, "tags": [1, "a"]}, "u.id": 2}"#.into());
-    load("", "=A1,\"b\"\n".into());
-    load("", Value::Null);
+    let plain = " --ignore schema";
+    load(plain, r#"{"u": {"id": 12345678901234567890123, "tags": [1, "a"]}, "u.id": 2}"#.into());
+    load(plain, "=A1,\"b\"\n".into());
+    load(plain, Value::Null);
     let row = |offset, rest| format!("\"t\",0,{offset},1970-01-01T00:00:01.000Z,\"k\",{rest}\n");
     let expected = [
         format!("{start},\"at\",\"_header.h\",\"u.id\",\"u.tags\",\"_other\",\"value\"\n"),

@@ -3,6 +3,7 @@
 mod listener;
 mod proxy;
 mod records;
+mod selection;
 
 use std::time::Duration;
 

@@ -76,16 +76,14 @@ fn an_export_is_imported_byte_for_byte() {
         (|format, text| json!({"format": format, "text": text}), "é".repeat(70_000));
     let avro = data("registry", r#"{"n":9007199254740993}"#);
     let headers = json!([{"name": "h", "value": data("hex", "ff")}, {"name": "h"}]);
-    write(
-        &http,
-        "t",
-        json!([
-            {"key": data("int64", "9007199254740993"), "value": avro},
-            {"key": "=1+1", "value": "'a\",\r\nb", "headers": headers},
-            {"key": "", "value": null},
-            {"value": large},
-        ]),
-    );
+    write(&http, "t", json!([]));
+    let records = json!([
+        {"key": data("int64", "9007199254740993"), "value": avro},
+        {"key": "=1+1", "value": "'a\",\r\nb", "headers": headers},
+        {"key": "", "value": null},
+        {"value": large},
+    ]);
+    http.post("/api/topics/t/records?ignore=schema", &json!({"records": records})).ok();
     let first = http.get("/api/topics/t/partitions/0/records/0?key_format=int64").ok();
     assert_eq!(first["key"]["text"], "9007199254740993");
     assert_eq!(texts(search(&http, "t", "contains=740993")), [r#"{"n":9007199254740993}"#]);
@@ -100,9 +98,10 @@ fn an_export_is_imported_byte_for_byte() {
         assert!(search(&http, format, "raw=true") == search(&http, "t", "raw=true"), "{format}");
     }
     let saved = "\u{feff}key;value\r\na;'1,5\r\n";
-    http.send("POST", "/api/topics/t/import?format=csv", saved.as_bytes()).ok();
+    let plain = "/api/topics/t/import?format=csv&ignore=schema";
+    let import = |csv: String| http.send("POST", plain, csv.as_bytes());
+    import(saved.to_owned()).ok();
     assert_eq!(texts(search(&http, "t", "key=a")), ["'1,5"]);
-    let import = |csv: String| http.send("POST", "/api/topics/t/import?format=csv", csv.as_bytes());
     // Earlier releases escaped only the start of a cell.
     import("key,value,value_format\nold,'=a;'=b,text\n".to_owned()).ok();
     import(http.get("/api/topics/t/export?format=csv&key=old").body).ok();
@@ -162,10 +161,11 @@ fn dead_letters_return_to_their_topic_and_a_tail_sees_them() {
     for dry_run in [true, false] {
         let done =
             http.post("/api/topics/dlq/resend", &json!({"dead_letters": true, "dry_run": dry_run}));
-        assert_eq!(
-            done.ok(),
-            json!({"written": 2, "skipped": 2, "topics": {"t": 2}, "cursor": null})
-        );
+        let mut expected = json!({"written": 2, "skipped": 2, "topics": {"t": 2}, "cursor": null});
+        if dry_run {
+            expected["snapshot"] = "t.._0.0.4".into();
+        }
+        assert_eq!(done.ok(), expected);
     }
     let listed = json!({"to": "t", "records": [{"partition": 0, "offset": "2"}]});
     http.post("/api/topics/dlq/resend", &listed).ok();

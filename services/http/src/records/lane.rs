@@ -13,6 +13,8 @@ use ottla_client::machine::fetcher::{detach, size_of_record};
 const FIRST_WINDOW: i64 = 64;
 /// A window grows while it has fewer bytes than this, and is given up at four times as many.
 const WINDOW_BYTES: usize = 4 << 20;
+/// A smaller window grows faster, because each one fetches at least a whole batch.
+const SMALL_WINDOW_BYTES: usize = 128 << 10;
 
 pub(super) struct Lane {
     pub(super) partition: i32,
@@ -32,6 +34,9 @@ pub(super) struct Window {
     start: i64,
     /// What remains to be fetched.
     pub(super) rest: Range<i64>,
+    /// The end of the records that it takes. Going forwards it takes all that were fetched, or the
+    /// next window would fetch their batch again.
+    pub(super) limit: i64,
     /// The bytes of all its records so far, and of the matches that are kept.
     bytes: usize,
     kept_bytes: usize,
@@ -78,7 +83,7 @@ impl Lane {
             true => start.max(end - self.window_size)..end,
             false => start..end.min(start.saturating_add(self.window_size)),
         };
-        Window { start: rest.start, rest, bytes: 0, kept_bytes: 0, timestamps: None }
+        Window { start: rest.start, rest, limit: end, bytes: 0, kept_bytes: 0, timestamps: None }
     }
 
     /// Takes the window's next record. Returns false if no more are wanted.
@@ -125,14 +130,19 @@ impl Lane {
         }
         self.matches.retain(keep);
         let (first, last) = window.timestamps.unzip();
-        let position = position.min(end);
+        let position = position.min(window.limit);
         match self.is_backward {
             true => (self.unread.end, self.frontier) = (window.start, first.or(self.frontier)),
             false => (self.unread.start, self.frontier) = (position, last.or(self.frontier)),
         }
         let grows =
             !is_slow && window.bytes < WINDOW_BYTES && window.kept_bytes < self.capacity / 2;
-        self.window_size = (position - window.start).max(1).saturating_mul(1 + i64::from(grows));
+        let factor = match window.bytes {
+            _ if !grows => 1,
+            1..SMALL_WINDOW_BYTES => 8,
+            _ => 2,
+        };
+        self.window_size = (position - window.start).max(1).saturating_mul(factor);
     }
 }
 
@@ -170,6 +180,7 @@ mod tests {
             is_backward: bool,
             capacity in 1..20_000_usize,
             page in 1..50_usize,
+            surplus in 0..100_i64,
         ) {
             let mut end = 0;
             let log: Vec<_> = steps.iter().map(|(gap, size)| {
@@ -185,7 +196,8 @@ mod tests {
                     }
                 } else if !lane.remaining().is_empty() {
                     let mut window = lane.open_window();
-                    let range = window.rest.clone();
+                    // A fetch may bring more than the window asks for.
+                    let range = window.rest.start..window.limit.min(window.rest.end + surplus);
                     let mut inside = log.iter().filter(|it| range.contains(&it.0));
                     if inside.all(|&(at, n)| lane.on_record(&mut window, record(at, n), n < 999)) {
                         window.rest.start = range.end;

@@ -9,15 +9,16 @@ use std::time::Duration;
 use kafka_protocol::error::ResponseError;
 use ottla_client::admin::{OffsetSpec, TopicDescription};
 pub(crate) use ottla_client::machine::fetcher::size_of_record;
-use ottla_client::machine::fetcher::{DecompressionLimits, FetchedRecords, detach};
+use ottla_client::machine::fetcher::{DecompressionLimits, FetchedRecords};
 use ottla_client::{Admin, ClientError, ConsumerRecord, IsolationLevel, Offset, TopicPartition};
-use ottla_inspect::records::{Filter, LatestOffsets};
+use ottla_inspect::records::{EarlyStop, Filter, LatestOffsets, Period};
 use ottla_wire::record::RecordError;
 use serde::Deserialize;
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::{Instant, sleep};
 use utoipa::{IntoParams, ToSchema};
 
+use super::cursor::Cursor;
 use super::lane::{Lane, Window};
 use crate::state::Limit;
 use crate::{ApiError, ApiResult, Caller};
@@ -53,12 +54,14 @@ pub(crate) struct Selection {
     /// The earliest timestamp: milliseconds, a date of RFC 3339, or an age such as `10m`.
     #[serde(deserialize_with = "ottla_inspect::spelled::time")]
     pub(crate) since: Option<i64>,
-    /// The latest timestamp. A partition ends at its first later record.
+    /// The latest timestamp.
     #[serde(deserialize_with = "ottla_inspect::spelled::time")]
     pub(crate) until: Option<i64>,
-    /// Considers only the last record of each key in its partition.
+    /// Ends a partition at its first record after `until`, which misses any that came late.
+    pub(crate) stop_early: bool,
+    /// Considers only the last record of each key in its partition and period.
     pub(crate) latest: bool,
-    /// Continues after the response that had this cursor.
+    /// Continues after the response that had this cursor, or repeats the one with this snapshot.
     pub(crate) cursor: String,
     /// When to stop with a cursor: 5,000 by default, and at most 30,000.
     #[serde(deserialize_with = "ottla_inspect::spelled::duration")]
@@ -89,7 +92,7 @@ pub(crate) fn unknown_partition(topic: &str, partition: i32) -> ApiError {
     ApiError::new(40402, format!("topic {topic} has no partition {partition}"))
 }
 
-fn unreadable(error: RecordError) -> ApiError {
+pub(super) fn unreadable(error: RecordError) -> ApiError {
     if !matches!(error, RecordError::DecompressedTooLarge { .. }) {
         return ApiError::internal(error);
     }
@@ -168,7 +171,12 @@ impl Source {
     }
 
     /// Fetches from `from`, or from the log's start if retention has passed that.
-    async fn fetch(&self, partition: i32, from: i64, bytes: u64) -> ApiResult<FetchedRecords> {
+    pub(super) async fn fetch(
+        &self,
+        partition: i32,
+        from: i64,
+        bytes: u64,
+    ) -> ApiResult<FetchedRecords> {
         let bytes = bytes.clamp(*FETCH_BYTES.start(), *FETCH_BYTES.end()) as i32;
         let (name, mut from) = (self.name(partition), Offset(from));
         loop {
@@ -186,13 +194,23 @@ impl Source {
         }
     }
 
-    /// The offsets of each partition that `selection` covers, whatever its `offset` and `cursor`.
-    async fn ranges(&self, selection: &Selection) -> ApiResult<BTreeMap<i32, Range<i64>>> {
+    /// The offsets of each partition that can have records of the period.
+    pub(super) async fn ranges(
+        &self,
+        caller: &Caller,
+        period: Period,
+    ) -> ApiResult<BTreeMap<i32, Range<i64>>> {
         let at = |ms: i64| OffsetSpec::At(ms.max(0));
-        let starts = self.offsets(selection.since.map_or(OffsetSpec::Earliest, at)).await?;
+        let starts = self.offsets(period.since.map_or(OffsetSpec::Earliest, at)).await?;
         let mut ends = self.offsets(OffsetSpec::Latest).await?;
-        if let Some(until) = selection.until {
-            ends.extend(self.offsets(at(until.saturating_add(1))).await?);
+        if let Some(until) = period.until.filter(|_| period.early_stop != EarlyStop::Never) {
+            for (partition, later) in self.offsets(at(until.saturating_add(1))).await? {
+                let mut fetched = self.fetch(partition, later, 0).await?;
+                let ends_period = move || fetched.next()?.ok().filter(|it| period.ends_at(it));
+                if let Some(record) = caller.compute(ends_period).await? {
+                    ends.entry(partition).and_modify(|end| *end = record.offset.0.min(*end));
+                }
+            }
         }
         Ok(ends.iter().filter_map(|(it, end)| Some((*it, *starts.get(it)?..*end))).collect())
     }
@@ -201,7 +219,7 @@ impl Source {
 /// The part of a search that moves to a worker with each fetch.
 struct Work {
     filter: Arc<Filter>,
-    since: i64,
+    period: Period,
     lanes: Vec<Lane>,
     /// Whether only the last record of each key can match.
     is_latest_only: bool,
@@ -232,6 +250,14 @@ impl Pass {
             Self::Keys(range) => range,
         }
     }
+
+    /// The first offset that is not examined although it was fetched.
+    fn limit(&self) -> i64 {
+        match self {
+            Self::Search(window) => window.limit,
+            Self::Keys(range) => range.end,
+        }
+    }
 }
 
 impl Work {
@@ -242,19 +268,21 @@ impl Work {
         pass: &mut Pass,
         mut fetched: FetchedRecords,
     ) -> ApiResult<bool> {
-        let (matches, end) = (self.filter.matcher(), pass.rest().end);
+        let (matches, end, limit) = (self.filter.matcher(), pass.rest().end, pass.limit());
+        fetched.skip_batches_before(self.period.since.unwrap_or(0));
         for record in fetched.by_ref() {
             let record = record.map_err(unreadable)?;
-            if record.offset.0 >= end {
+            if record.offset.0 >= limit {
                 break;
             }
             self.scanned.records += 1;
             self.scanned.bytes +=
                 record.key.iter().chain(&record.value).map(|it| it.len() as u64).sum::<u64>();
-            let is_candidate = self.filter.has_key(&record)
+            let is_candidate = self.period.contains(&record)
+                && self.filter.has_key(&record)
                 && (!self.is_latest_only || self.latest.note(&record)?);
             if let Pass::Search(window) = pass {
-                let is_match = is_candidate && record.timestamp >= self.since && matches(&record)?;
+                let is_match = is_candidate && matches(&record)?;
                 self.match_bytes += if is_match { size_of_record(&record) } else { 0 };
                 if !self.lanes[lane].on_record(window, record, is_match) {
                     return Ok(false);
@@ -263,6 +291,12 @@ impl Work {
         }
         pass.rest().start = fetched.next_offset().0;
         Ok(pass.rest().start < end)
+    }
+
+    fn cursor(&self) -> Cursor {
+        let ranges = self.lanes.iter().map(|it| (it.partition, it.remaining()));
+        let ranges = ranges.filter(|(_, range)| !range.is_empty()).collect();
+        Cursor { since: self.period.since, until: self.period.until, ranges }
     }
 
     /// Raises the reservation to what the keys, the lanes and a page of `page_bytes` may take.
@@ -282,6 +316,8 @@ pub(crate) struct Scan {
     pub(crate) filter: Arc<Filter>,
     /// The size at which a page ends early.
     pub(super) page_bytes: usize,
+    /// The cursor from which the search began, with which another selects the same records.
+    pub(super) snapshot: String,
     /// Locked by one thread at a time, because a scan waits for its worker.
     work: Arc<parking_lot::Mutex<Work>>,
     /// For `latest`: what each lane must read for its keys before it searches.
@@ -300,17 +336,21 @@ impl Scan {
     ) -> ApiResult<Self> {
         let permit = caller.state.searches.take(1)?;
         let is_backward = selection.order.unwrap_or(order) == Order::Newest;
-        let cursor = parse_cursor(&selection.cursor)?;
+        let cursor = Cursor::parse(&selection.cursor)?;
         let isolation = filter.isolation.as_deref();
         let source = Source::open(caller, topic, &filter.partitions, isolation).await?;
-        let ranges = source.ranges(selection).await?;
+        let (since, until) =
+            cursor.as_ref().map_or((selection.since, selection.until), |it| (it.since, it.until));
+        let period = Period::new(since, until, selection.stop_early);
+        let period = period.in_topic(&source.admin, topic).await;
+        let ranges = source.ranges(caller, period).await?;
         let capacity = (MATCH_BYTES / ranges.len().max(1)).min(PAGE_BYTES / 2);
         let (mut lanes, mut later) = (Vec::new(), BTreeMap::new());
         for (partition, whole) in ranges {
-            let wanted = match selection.offset {
-                _ if !cursor.is_empty() => cursor.get(&partition).cloned().unwrap_or(0..0),
-                Some(offset) if is_backward => 0..offset.saturating_add(1),
-                offset => offset.unwrap_or(0)..i64::MAX,
+            let wanted = match (&cursor, selection.offset) {
+                (Some(cursor), _) => cursor.ranges.get(&partition).cloned().unwrap_or(0..0),
+                (None, Some(offset)) if is_backward => 0..offset.saturating_add(1),
+                (None, offset) => offset.unwrap_or(0)..i64::MAX,
             };
             let range = whole.start.max(wanted.start)..whole.end.min(wanted.end);
             let rest = if is_backward { range.end } else { range.start }..whole.end;
@@ -322,7 +362,7 @@ impl Scan {
         let filter = Arc::new(filter);
         let work = Work {
             filter: Arc::clone(&filter),
-            since: selection.since.unwrap_or(i64::MIN),
+            period,
             is_latest_only: selection.latest,
             latest: LatestOffsets::new(ottla_schema::budget::limit()),
             lanes,
@@ -330,8 +370,16 @@ impl Scan {
             reserved: caller.state.memory.take(0)?,
             scanned: Scanned::default(),
         };
-        let (caller, work) = (caller.clone(), Arc::new(work.into()));
-        Ok(Self { caller, source, filter, page_bytes: PAGE_BYTES, work, later, _permit: permit })
+        Ok(Self {
+            caller: caller.clone(),
+            source,
+            filter,
+            page_bytes: PAGE_BYTES,
+            snapshot: work.cursor().to_string(),
+            work: Arc::new(work.into()),
+            later,
+            _permit: permit,
+        })
     }
 
     /// Returns up to `limit` further matches. After `deadline`, it reads no more and returns what
@@ -415,45 +463,7 @@ impl Scan {
 
     /// Where a later request continues; `None` at the end.
     pub(super) fn cursor(&self) -> Option<String> {
-        let work = self.work.lock();
-        let cursor = format_cursor(work.lanes.iter().map(|it| (it.partition, it.remaining())));
-        Some(cursor).filter(|it| !it.is_empty())
-    }
-}
-
-fn format_cursor(ranges: impl Iterator<Item = (i32, Range<i64>)>) -> String {
-    let ranges = ranges.filter(|(_, range)| !range.is_empty());
-    let items = ranges.map(|(partition, it)| format!("{partition}.{}.{}", it.start, it.end));
-    items.collect::<Vec<_>>().join("_")
-}
-
-fn parse_cursor(text: &str) -> ApiResult<BTreeMap<i32, Range<i64>>> {
-    let ranges = text.split_terminator('_').map(|item| {
-        let (partition, range) = item.split_once('.')?;
-        let (start, end) = range.split_once('.')?;
-        Some((partition.parse().ok()?, start.parse().ok()?..end.parse().ok()?))
-    });
-    ranges.collect::<Option<_>>().ok_or_else(|| ApiError::bad_request("invalid cursor"))
-}
-
-/// Reads the record at an offset, also if its transaction is open or aborted.
-pub(super) async fn read_one(
-    caller: &Caller,
-    topic: &str,
-    partition: i32,
-    offset: i64,
-) -> ApiResult<ConsumerRecord> {
-    let source = Source::open(caller, topic, &[partition], Some("read_uncommitted")).await?;
-    source.require_online()?;
-    let missing = ApiError::not_found(format!("partition {partition} has no record at {offset}"));
-    if !source.ranges(&Selection::default()).await?.values().any(|it| it.contains(&offset)) {
-        return Err(missing);
-    }
-    let mut fetched = source.fetch(partition, offset, 0).await?;
-    match caller.compute(move || (fetched.next(), fetched.next_offset())).await? {
-        (Some(Ok(record)), _) if record.offset.0 == offset => Ok(detach(record)),
-        (Some(Err(error)), _) => Err(unreadable(error)),
-        (None, next) if next.0 == offset => Err(ApiError::new(429, "a quota is exceeded")),
-        _ => Err(missing),
+        let cursor = self.work.lock().cursor();
+        (!cursor.ranges.is_empty()).then(|| cursor.to_string())
     }
 }

@@ -9,7 +9,8 @@ use tokio::time::Instant;
 use utoipa::ToSchema;
 
 use super::filter::QueryFilter;
-use super::scan::{Order, PAGE_COPIES, Scan, Selection, read_one, size_of_record};
+use super::listed::read_one;
+use super::scan::{Order, PAGE_COPIES, Scan, Selection, size_of_record};
 use crate::{ApiError, ApiResult, Caller};
 
 const DEFAULT_LIMIT: usize = 50;
@@ -20,6 +21,8 @@ pub(super) struct RecordPage {
     records: Vec<Record>,
     /// Continues the search when sent with the same query; null at the end.
     cursor: Option<String>,
+    /// As the `cursor` of an export or a resend, it selects this page and those after it.
+    snapshot: String,
     /// `end`, `limit` or `timeout`.
     stopped: &'static str,
     /// The number of records that were examined.
@@ -55,6 +58,7 @@ pub(super) async fn page(
     Ok(web::Json(RecordPage {
         records: caller.compute(decode).await?,
         cursor,
+        snapshot: scan.snapshot.clone(),
         stopped,
         scanned: scanned.records,
         scanned_bytes: scanned.bytes,

@@ -22,13 +22,12 @@ use std::pin::{Pin, pin};
 use std::time::{Duration, Instant};
 
 use bounds::Bounds;
-pub(crate) use bounds::Limit;
 use futures_util::FutureExt;
 use futures_util::future::maybe_done;
 use kafka_protocol::error::ResponseError;
 use options::{From, Options, Source};
 use ottla_client::{Consumer, ConsumerError, ConsumerRecord};
-use ottla_inspect::records::FlatTable;
+use ottla_inspect::records::{FlatTable, Period};
 use ottla_metadata::is_internal_topic;
 use ottla_wire::base::TopicPartition;
 use output::Output;
@@ -64,10 +63,13 @@ pub const TOOL: Tool = Tool {
 };
 
 /// The part of each partition that `ottla consume` reads.
-#[derive(Clone, Copy)]
 pub(crate) struct Range {
     pub(crate) start: Option<Start>,
-    pub(crate) limit: Option<Limit>,
+    pub(crate) period: Period,
+    /// The wall-clock time until which new records are awaited; `None` for ever.
+    pub(crate) follow_until: Option<i64>,
+    /// The partitions that had no leader at the start.
+    pub(crate) offline: Vec<TopicPartition>,
 }
 
 /// The reason consumption ended.
@@ -165,6 +167,7 @@ fn consume(
             options,
             decoder,
             search,
+            period: Period::default(),
             bounds: None,
             table: table::start(given)?,
             output: Output::start()?,
@@ -273,6 +276,7 @@ struct Reader<'a> {
     options: &'a Options,
     decoder: Option<Decoder>,
     search: Option<Search>,
+    period: Period,
     bounds: Option<Bounds>,
     /// Takes the records instead of the formatter.
     table: Option<FlatTable>,
@@ -298,10 +302,12 @@ impl Reader<'_> {
         range: Range,
         is_wanted: impl Fn(&str) -> bool,
     ) -> Result<(), Stop> {
-        if range.start.is_none() && range.limit.is_none() {
+        if range.start.is_none() && range.follow_until.is_none() {
             return Ok(());
         }
         let consumer = self.consumer;
+        self.period = range.period;
+        consumer.skip_batches_before(range.period.since.unwrap_or(0));
         let partitions = match &self.options.source {
             Source::Partition(..) => Vec::from_iter(consumer.assignment()),
             Source::Include(_) => matching_partitions(consumer, is_wanted).await.map_err(fatal)?,
@@ -316,7 +322,7 @@ impl Reader<'_> {
             None if is_grouped => {}
             None => consumer.assign(&partitions),
         }
-        self.bounds = range.limit.map(|limit| Bounds::new(limit, &partitions, is_grouped));
+        self.bounds = Bounds::of(range, &partitions, is_grouped);
         match (&self.search, &mut self.bounds) {
             (Some(search), Some(bounds)) => search.index_keys(consumer, bounds).await,
             _ => Ok(()),
@@ -336,6 +342,7 @@ impl Reader<'_> {
         &mut self,
         records: &mut Vec<ConsumerRecord>,
     ) -> Result<Vec<ConsumerRecord>, Stop> {
+        records.retain(|record| self.period.contains(record));
         if let Some(search) = &mut self.search {
             *records = search.select(records.clone()).await?;
         }

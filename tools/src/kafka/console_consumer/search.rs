@@ -63,7 +63,8 @@ impl Search {
         for partition in &partitions {
             starts.push(consumer.position(partition).await.map_err(fatal)?);
         }
-        while let Some(records) = bounds.poll(consumer, CHECK_INTERVAL).await.map_err(fatal)? {
+        while let Some(mut records) = bounds.poll(consumer, CHECK_INTERVAL).await.map_err(fatal)? {
+            records.retain(|record| bounds.period.contains(record));
             let filter = Arc::clone(&self.filter);
             let latest = Arc::clone(latest);
             on_worker(move || {

@@ -31,6 +31,8 @@ pub(super) struct Fetched {
     aborted: AbortedTransactions,
     /// Only for a reader that takes records, not batches.
     pub(super) limits: Option<Arc<DecompressionLimits>>,
+    /// A batch whose header has only earlier timestamps is skipped.
+    pub(super) min_timestamp: i64,
     /// The next records of the batch at `at`, if that is too large to stay open.
     excerpt: VecDeque<ConsumerRecord>,
 }
@@ -59,6 +61,7 @@ impl Fetched {
             epoch: LeaderEpoch::NONE,
             aborted: AbortedTransactions::new(aborted),
             limits: None,
+            min_timestamp: 0,
             excerpt: VecDeque::new(),
         }
     }
@@ -146,7 +149,12 @@ impl Fetched {
                 verify_crc(batch.bytes)?;
             }
             let is_committed_only = config.isolation == IsolationLevel::ReadCommitted;
-            if is_committed_only && self.aborted.is_aborted(&batch) || header.is_control() {
+            // Some producers leave the maximum at -1, although their records have timestamps.
+            let is_too_old = (0..self.min_timestamp).contains(&header.max_timestamp);
+            if is_committed_only && self.aborted.is_aborted(&batch)
+                || header.is_control()
+                || is_too_old
+            {
                 self.skip_batch(&header);
                 continue;
             }
@@ -209,6 +217,12 @@ impl FetchedRecords {
     #[doc(hidden)]
     pub fn limit_decompression(&mut self, limits: Arc<DecompressionLimits>) {
         self.fetched.limits = Some(limits);
+    }
+
+    /// Skips, without decompressing them, the batches that have only earlier timestamps.
+    #[doc(hidden)]
+    pub fn skip_batches_before(&mut self, timestamp: i64) {
+        self.fetched.min_timestamp = timestamp;
     }
 
     /// The offset after all that has been returned or skipped.

@@ -143,6 +143,8 @@ struct Node {
 pub(crate) struct Fetcher {
     config: FetcherConfig,
     pub(crate) limits: Option<Arc<DecompressionLimits>>,
+    /// A batch whose header has only earlier timestamps is skipped.
+    pub(crate) min_timestamp: i64,
     /// Whether a reset that would skip deleted records, and a fetch that would skip dropped jobs,
     /// is reported as an error instead.
     pub(crate) stops_at_gaps: bool,
@@ -167,6 +169,7 @@ impl Fetcher {
         Self {
             config,
             limits: None,
+            min_timestamp: 0,
             stops_at_gaps: false,
             partitions: BTreeMap::new(),
             nodes: BTreeMap::new(),

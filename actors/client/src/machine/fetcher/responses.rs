@@ -106,6 +106,7 @@ impl Fetcher {
         state.buffered = state.buffered.saturating_add(bytes.len());
         let mut fetched = Fetched::new(partition, from, bytes, aborted.collect());
         fetched.limits.clone_from(&self.limits);
+        fetched.min_timestamp = self.min_timestamp;
         self.fetched.push_back(fetched);
     }
 
