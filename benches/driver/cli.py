@@ -50,6 +50,7 @@ MODULES = {
     "crash": "crash",
     "client-cpu": "client_cpu",
     "load-csv": "tables",
+    "period": "periods",
     "mirror": "mirror",
     "standby": "standby",
     "streams": "streams",
@@ -60,7 +61,7 @@ MODULES = {
     "soak": "soak",
 }
 NEED_LIBRDKAFKA = {
-    "applications", "balancer", "callgrind", "durable", "quotas", "soak", "transactions"
+    "applications", "balancer", "callgrind", "durable", "periods", "quotas", "soak", "transactions"
 }
 MATRIX_ROWS = "startup|rss|x150-p16-acks1|x16-p16-acks1|x1000-p16|64conn|tail|p1-1conn|topics|conns"
 # What `all` runs: the file's name, the arguments, and the minutes that it takes on two cores.
@@ -85,6 +86,7 @@ PUBLISHED = [
     ("paths", "paths", 6),
     ("http", "http", 1),
     ("load-csv", "load-csv --rounds 1", 2),
+    ("period", "period --rounds 1", 1),
     ("acls", "acls", 2),
     ("quotas", "quotas --rounds 1 --seconds 15", 3),
     ("shared-quota", "shared-quota --rounds 1 --seconds 60", 9),
