@@ -100,7 +100,7 @@ fn drop_common(reader: &mut Value, writer: &mut Value) {
 }
 
 /// As in Confluent's registry, a reader does not need a required property that has a default.
-fn excuse_defaults(schema: &mut Value) {
+pub(super) fn excuse_defaults(schema: &mut Value) {
     if let Some(mut required) = schema["required"].as_array().cloned() {
         let property = |name: &Value| &schema["properties"][name.as_str().unwrap_or_default()];
         required.retain(|name| property(name).get("default").is_none());

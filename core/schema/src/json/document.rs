@@ -6,7 +6,7 @@ use std::sync::Arc;
 use jsonschema::{Draft, Retrieve, Uri};
 use serde_json::Value;
 
-use super::rewrite::{drop_annotations, each_schema, translate_patterns};
+use super::rewrite::{drop_annotations, drop_harmless_violations, each_schema, translate_patterns};
 use crate::definition::parse_json;
 use crate::error::{Result, fail};
 use crate::{Import, MAX_SCHEMA_DEPTH};
@@ -55,6 +55,7 @@ fn read(text: &str) -> Result<(Value, Draft)> {
         keywords.remove("$schema");
         draft = Draft::Draft7;
     }
+    each_schema(&mut json, drop_harmless_violations);
     each_schema(&mut json, translate_patterns);
     Ok((json, draft))
 }

@@ -1,7 +1,11 @@
 //! Changes to a schema and all its subschemas that keep the values which it accepts.
 
+use std::collections::BTreeSet;
+
 use jsonschema::Draft;
 use serde_json::{Map, Value};
+
+use super::java_patterns::to_ecma;
 
 /// Calls `change` with the keywords of a schema and of each subschema, but never with data.
 pub(super) fn each_schema(schema: &mut Value, change: fn(&mut Map<String, Value>)) {
@@ -48,6 +52,49 @@ pub(super) fn drop_annotations(keywords: &mut Map<String, Value>) {
     });
 }
 
+/// Removes what the specification forbids and Confluent's registry accepts, if it has no effect:
+/// annotations of the wrong type, repeated items, and constraints that every value meets.
+pub(super) fn drop_harmless_violations(keywords: &mut Map<String, Value>) {
+    let bounds = [("minimum", "exclusiveMinimum"), ("maximum", "exclusiveMaximum")];
+    for (bound, exclusive) in bounds {
+        if !keywords.contains_key(bound) && keywords.get(exclusive).is_some_and(Value::is_boolean) {
+            keywords.remove(exclusive);
+        }
+    }
+    keywords.retain(|keyword, value| match (keyword.as_str(), value) {
+        ("title" | "description" | "$comment" | "contentEncoding" | "contentMediaType", value) => {
+            value.is_string()
+        }
+        ("deprecated" | "readOnly" | "writeOnly", value) => value.is_boolean(),
+        ("examples", value) => value.is_array(),
+        ("minLength" | "minItems" | "minProperties", value) => {
+            value.as_i64().is_none_or(|it| it >= 0)
+        }
+        ("allOf" | "items", Value::Array(schemas)) => !schemas.is_empty(),
+        ("required", Value::Array(names)) => !deduplicate(names).is_empty(),
+        ("enum" | "type", Value::Array(items)) => {
+            deduplicate(items);
+            true
+        }
+        ("dependencies", Value::Object(all)) => {
+            all.retain(|_, it| it.as_array_mut().is_none_or(|it| !deduplicate(it).is_empty()));
+            true
+        }
+        ("definitions", Value::Object(all)) => {
+            all.retain(|_, it| it.is_object() || it.is_boolean());
+            true
+        }
+        ("definitions", _) => false,
+        _ => true,
+    });
+}
+
+fn deduplicate(items: &mut Vec<Value>) -> &[Value] {
+    let mut seen = BTreeSet::new();
+    items.retain(|item| seen.insert(item.to_string()));
+    items
+}
+
 /// Translates the patterns from Java's syntax.
 pub(super) fn translate_patterns(keywords: &mut Map<String, Value>) {
     if let Some(Value::String(pattern)) = keywords.get_mut("pattern") {
@@ -56,35 +103,5 @@ pub(super) fn translate_patterns(keywords: &mut Map<String, Value>) {
     if let Some(Value::Object(properties)) = keywords.get_mut("patternProperties") {
         let all = std::mem::take(properties).into_iter();
         *properties = all.map(|(pattern, schema)| (to_ecma(&pattern), schema)).collect();
-    }
-}
-
-/// Rewrites what is common in Java and invalid in ECMA 262: a hyphen after a class, as in `[\w-.]`,
-/// the anchors `\A` and `\z`, and leading flags, as in `(?i)a`.
-fn to_ecma(pattern: &str) -> String {
-    let flags = pattern.strip_prefix("(?").and_then(|rest| rest.split_once(')'));
-    let flags = flags.filter(|(flags, _)| flags.chars().all(|flag| "ims".contains(flag)));
-    let mut letters = flags.map_or(pattern, |(_, rest)| rest).chars().peekable();
-    let mut ecma = String::new();
-    let mut in_class = false;
-    while let Some(letter) = letters.next() {
-        match letters.next_if(|_| letter == '\\') {
-            Some('A') if !in_class => ecma.push('^'),
-            Some('z') if !in_class => ecma.push('$'),
-            Some(escaped) => {
-                ecma.extend([letter, escaped]);
-                if in_class && "wWdDsS".contains(escaped) && letters.next_if_eq(&'-').is_some() {
-                    ecma.push_str(if letters.peek() == Some(&']') { "-" } else { r"\-" });
-                }
-            }
-            None => {
-                in_class = letter == '[' || in_class && letter != ']';
-                ecma.push(letter);
-            }
-        }
-    }
-    match flags {
-        Some((flags, _)) => format!("(?{flags}:{ecma})"),
-        None => ecma,
     }
 }

@@ -99,6 +99,47 @@ fn patterns_may_have_javas_syntax() {
 }
 
 #[test]
+fn javas_escapes_and_bare_brackets_keep_their_meaning() {
+    for (pattern, matching, other) in [
+        (r"^a\Z", "a\n", "ab"),
+        (r"^\Qa.b\E+\Q(", "a.bb(", "axb("),
+        (r"^[\Q]-\E]+$", "]-", "a"),
+        (r"^\$\{.{1,2}}]$", "${a}]", "${abc}]"),
+        (r"^(?iu)é$", "É", "e"),
+        (r"^\pL\h\p{XDigit}\R\x{61}\e$", "é\tf\r\na\x1b", "é\tg\r\na\x1b"),
+        (r"^\\Z\p{L}{2}$", r"\Zab", "ab"),
+    ] {
+        let schema = parse(Json, json!({"pattern": pattern}));
+        let is_valid =
+            |text| schema.validate(&in_header(json!(text).to_string().as_bytes())).is_ok();
+        assert!(is_valid(matching) && !is_valid(other), "{pattern}");
+    }
+    for pattern in ["[]a]", "[a[b]]", "[a-z&&[^b]]"] {
+        let definition = Definition::new(Json, json!({"pattern": pattern}).to_string());
+        Schema::parse(definition, &[]).unwrap_err();
+    }
+}
+
+#[test]
+fn a_json_schema_may_break_the_specification_where_that_has_no_effect() {
+    for draft in ["04", "07"] {
+        let field = json!({
+            "type": ["string", "string"], "enum": ["x", "x"], "minLength": -1, "examples": "x",
+            "$comment": 1, "required": [], "allOf": [], "items": [], "exclusiveMinimum": true,
+        });
+        let schema = json!({
+            "$schema": format!("http://json-schema.org/draft-{draft}/schema#"),
+            "properties": {"examples": field}, "required": ["examples", "examples"],
+            "dependencies": {"examples": []}, "definitions": {"note": "unused"},
+        });
+        let schema = parse(Json, schema);
+        schema.validate(&in_header(br#"{"examples": "x"}"#)).unwrap();
+        schema.validate(&in_header(br#"{"examples": "y"}"#)).unwrap_err();
+        schema.validate(&in_header(b"{}")).unwrap_err();
+    }
+}
+
+#[test]
 fn a_stored_json_schema_that_does_not_compile_decodes_but_validates_nothing() {
     let definition = Definition::new(Json, r#"{"pattern": "("}"#);
     Schema::parse(definition.clone(), &[]).unwrap_err();
