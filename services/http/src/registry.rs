@@ -25,7 +25,13 @@ const MEDIA_TYPE: &str = "application/vnd.schemaregistry.v1+json";
 pub(crate) fn routes() -> Vec<Route> {
     let any = Access::Filtered("the id, as in Metadata");
     let id = Route::get("/v1/metadata/id", any, "Returns the cluster's id", cluster_id);
-    ENDPOINTS.iter().copied().map(route).chain([id]).collect()
+    let any = Access::Filtered("the version");
+    let version = Route::get("/v1/metadata/version", any, "Returns Ottla's version", version);
+    ENDPOINTS.iter().copied().map(route).chain([id, version]).collect()
+}
+
+async fn version(_: Caller) -> HttpResponse {
+    HttpResponse::Ok().json(json!({"version": env!("CARGO_PKG_VERSION"), "commitId": "unknown"}))
 }
 
 async fn cluster_id(caller: Caller) -> HttpResponse {

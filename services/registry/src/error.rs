@@ -52,6 +52,11 @@ pub(crate) fn fail<T>(code: u32, message: impl fmt::Display) -> Result<T> {
     Err(error(code, message))
 }
 
+/// Refuses a setting or a parameter that would have no effect.
+pub(crate) fn unsupported<T>(name: &str) -> Result<T> {
+    fail(NOT_PERMITTED, format!("{name:.100} is not supported"))
+}
+
 pub(crate) fn invalid_schema(reason: impl fmt::Display) -> RegistryError {
     error(INVALID_SCHEMA, format!("invalid schema: {reason}"))
 }

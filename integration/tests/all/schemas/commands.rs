@@ -27,9 +27,17 @@ fn a_subject_is_managed_and_used_without_http() {
     expect("produce t", "plain", Err("it has no schema id"));
     let lines = "{\"n\":9007199254740993}\r\n\r\n{\"n\":true}";
     expect(&format!("produce t --schema {long}"), lines, Err("line 3: invalid value: field n"));
+    expect("produce t --schema latest", lines.lines().next().unwrap(), Ok(""));
     expect(&format!("schemas check t-value --file {int}"), "", Err("field R.n: long cannot"));
     expect("schemas config t-value --compatibility forward", "", Ok("FORWARD"));
     expect(&format!("schemas register t-value --file {int}"), "", Ok("version 2"));
+    expect(&format!("schemas register t-value --file {long}"), "", Ok("2 is still the latest"));
+    expect(&format!("schemas check typo --file {int}"), "", Ok("would be a new subject"));
+    let strict = format!("schemas check typo --file {int} --schema-version latest");
+    expect(&strict, "", Err("typo does not exist"));
+    for _ in 0..2 {
+        expect("schemas config t-value --compatibility default", "", Ok("BACKWARD"));
+    }
     expect("schemas list", "", Ok("1,2"));
     expect("schemas describe t-value --schema-version 1", "", Ok(r#"{"type":"record","name""#));
     expect("schemas delete t-value --permanent", "", Err("soft-deleted"));

@@ -33,6 +33,14 @@ pub(super) fn subject(cx: &mut Context<'_>) -> Result<Value> {
 }
 
 pub(super) fn version(cx: &mut Context<'_>) -> Result<Value> {
+    if cx.flag("permanent")
+        && cx.number()?.is_none()
+        && let Ok(latest) = cx.version(false)
+    {
+        let name = format!("version {} of {}", latest.version, latest.subject);
+        let cure = "to erase a soft-deleted version, give its number";
+        return fail(VERSION_NOT_DELETED, format!("latest is {name}, which {NOT_YET}: {cure}"));
+    }
     let doomed = cx.version(cx.flag("permanent") || cx.number()?.is_some())?;
     let name = format!("version {} of {}", doomed.version, doomed.subject);
     match (doomed.deleted, cx.flag("permanent")) {

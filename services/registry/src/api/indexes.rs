@@ -4,6 +4,7 @@
 //! Such a variant is stored as a soft-deleted version of the subject. So every registry that reads
 //! `_schemas` serves it by id, with the subject's rights, and it is never the latest version.
 
+use ottla_schema::Origin;
 use serde_json::Value;
 
 use super::context::Context;
@@ -22,7 +23,9 @@ pub(super) fn show_variant(
     given: &Version,
     known: &Version,
 ) -> Result<Value> {
-    let state = cx.state;
+    // Go prints maps first, so the registered text tells their positions better.
+    let from_go = (given.origin == Origin::Legacy).then(|| known.clone().counted_like_protoc());
+    let (state, given) = (cx.state, from_go.as_ref().unwrap_or(given));
     let variants: Vec<_> =
         state.versions(cx.subject).filter(|it| state.is_variant(it, known)).collect();
     let found = variants.iter().find(|it| state.fingerprint(it) == state.fingerprint(given));

@@ -15,11 +15,11 @@ use std::collections::BTreeMap;
 pub(crate) use context::Context;
 pub use context::{Arguments, Need};
 use serde_json::{Value, json};
-pub(crate) use settings::{FLAGS, UNSUPPORTED};
+pub(crate) use settings::other_setting;
 
 use crate::Operation::{AlterConfigs, Delete, Describe, DescribeConfigs, Read, Write};
 use crate::Rights;
-use crate::error::{Result, TOO_LARGE, fail};
+use crate::error::{Result, TOO_LARGE, fail, unsupported};
 use crate::record::{MAX_VALUE_MEMORY, Record};
 use crate::state::State;
 
@@ -35,6 +35,10 @@ pub const FROM_KAFKAJS: &str = "ottla.kafkajs";
 pub const ON_READ_ONLY_NODE: &str = "ottla.read.only";
 /// The field of an import that holds the source's descriptor of a `.proto` text.
 pub(crate) const DESCRIPTOR: &str = "ottla.descriptor";
+
+/// Confluent's query parameters for tags, rules and associations.
+const UNSUPPORTED_PARAMETERS: [&str; 5] =
+    ["findTags", "ruleType", "resourceType", "associationType", "lifecycle"];
 
 /// What an endpoint does, which decides where it runs and how current the state must be.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -220,6 +224,10 @@ impl Call {
         rights: Option<&dyn Rights>,
     ) -> Result<(Value, Vec<Record>)> {
         let mut context = self.context(state, rights)?;
+        let is_given = |name: &&str| context.parameter(name).is_some_and(|it| !it.is_empty());
+        if let Some(name) = UNSUPPORTED_PARAMETERS.into_iter().find(is_given) {
+            return unsupported(name);
+        }
         let response = (self.endpoint.run)(&mut context)?;
         let mut values = context.records.iter().filter_map(|it| it.value.as_deref());
         if values.any(|it| ottla_schema::json_memory(it.as_bytes()) > MAX_VALUE_MEMORY) {

@@ -73,7 +73,9 @@ pub(super) fn schemas(cx: &mut Context<'_>) -> Result<Value> {
 pub(super) fn contexts(cx: &mut Context<'_>) -> Result<Value> {
     let all =
         listed(cx, Operation::Describe).map(|it| subject::split(&it.subject).0.trim_matches(':'));
-    Ok(distinct(cx, all.filter(|it| !it.is_empty()).chain(["."])))
+    let prefix = cx.parameter("contextPrefix").unwrap_or_default();
+    let all = all.filter(|it| !it.is_empty()).chain(["."]);
+    Ok(distinct(cx, all.filter(|it| it.starts_with(prefix))))
 }
 
 pub(super) fn subjects(cx: &mut Context<'_>) -> Result<Value> {
@@ -84,7 +86,9 @@ pub(super) fn subjects(cx: &mut Context<'_>) -> Result<Value> {
 
 pub(super) fn versions(cx: &mut Context<'_>) -> Result<Value> {
     let all = cx.versions(cx.flag("deleted") || cx.flag("deletedOnly"))?.into_iter();
-    Ok(distinct(cx, all.filter(|it| is_listed(cx, it, Operation::Describe)).map(|it| it.version)))
+    let listed = all.filter(|it| is_listed(cx, it, Operation::Describe));
+    let sign = |it: &Version| if it.deleted && cx.flag("deletedAsNegative") { -1 } else { 1 };
+    Ok(page(cx, listed.map(|it| sign(it) * i64::from(it.version))).collect())
 }
 
 pub(super) fn version(cx: &mut Context<'_>) -> Result<Value> {

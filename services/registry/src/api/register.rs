@@ -9,10 +9,12 @@ use uuid::Uuid;
 
 use super::context::Context;
 use super::indexes::show_variant;
-use super::settings::{LEVEL, MODE, VALIDATE, require_writable, validates_new_schemas};
+use super::settings::{
+    LEVEL, MODE, POLICY, VALIDATE, check_new_name, require_writable, validates_new_schemas,
+};
 use crate::error::{
     ID_DIFFERS, INCOMPATIBLE, INVALID_SUBJECT, INVALID_VERSION, NO_SCHEMA, NOT_PERMITTED, Result,
-    TOO_LARGE, error, fail, invalid_schema,
+    TOO_LARGE, error, fail, invalid_schema, unsupported,
 };
 use crate::imports::MAX_IMPORTS;
 use crate::state::{CONTRACT, Version};
@@ -21,9 +23,16 @@ use crate::{Operation, subject};
 /// The limit for a schema's text, and for all else that is stored with it.
 const MAX_SCHEMA_BYTES: usize = 1 << 20;
 
+/// The fields with which Confluent's registry edits the tags in a schema.
+const TAG_CHANGES: [&str; 3] = ["schemaTagsToAdd", "schemaTagsToRemove", "propagateSchemaTags"];
+
 /// The schema in the call's body, with its references checked and pinned to versions.
 fn given(cx: &Context<'_>) -> Result<Version> {
-    let mut definition = Definition::deserialize(cx.body).map_err(invalid_schema)?;
+    let kept = kept_version(cx);
+    let mut definition = match kept {
+        Some(latest) => latest.definition.clone(),
+        None => Definition::deserialize(cx.body).map_err(invalid_schema)?,
+    };
     let others = CONTRACT.iter().chain(&["references"]).map(|it| cx.body[it].to_string().len());
     if definition.text.len().max(others.sum()) > MAX_SCHEMA_BYTES
         || definition.references.len() > MAX_IMPORTS
@@ -41,11 +50,24 @@ fn given(cx: &Context<'_>) -> Result<Version> {
     }
     let contract = CONTRACT.iter().filter(|it| cx.body[it].is_object());
     let contract = contract.map(|it| ((*it).to_owned(), cx.body[it].clone())).collect();
-    let given = Version::new(cx.subject, definition, contract);
+    let mut given = Version::new(cx.subject, definition, contract);
+    if let Some(latest) = kept {
+        given.origin = latest.origin;
+        return Ok(given);
+    }
     if cx.flag(super::FROM_GO) && cx.state.has_ambiguous_indexes(&given) {
         return Ok(given.counted_like_protoc());
     }
     Ok(normalized(cx, &given).unwrap_or(given))
+}
+
+/// The latest version, if the body has only metadata or rules for its schema.
+fn kept_version<'a>(cx: &Context<'a>) -> Option<&'a Version> {
+    let text = &cx.body["schema"];
+    let is_absent = text.is_null() || text.as_str().is_some_and(|it| it.trim().is_empty());
+    let has_contract = CONTRACT.iter().any(|it| cx.body[it].is_object());
+    let latest = cx.state.versions(cx.subject).rfind(|it| !it.deleted);
+    latest.filter(|it| is_absent && has_contract && cx.may_use(Operation::Read, it))
 }
 
 /// With `normalize`, Java's serializer sends the entry types of maps but does not count them. It
@@ -118,10 +140,6 @@ pub(super) fn lookup(cx: &mut Context<'_>) -> Result<Value> {
     }
     versions.retain(|it| !it.deleted && cx.state.equivalent(&given, it).is_some());
     if let Some(known) = versions.pop() {
-        if given.origin == Origin::Legacy {
-            // Go prints maps first, so the registered text tells their positions better.
-            return show_variant(cx, &known.clone().counted_like_protoc(), known);
-        }
         return show_variant(cx, &given, known);
     }
     cx.require(Operation::Read, cx.subject)?;
@@ -174,6 +192,7 @@ fn check_validity(cx: &Context<'_>, given: &Version, schema: &Schema) -> Result<
 /// version that has any.
 fn problems(cx: &Context<'_>, new: &Schema, versions: &[&Version]) -> Vec<String> {
     let level = LEVEL.effective(cx);
+    let is_lenient = POLICY.effective(cx) == "LENIENT";
     let count = if level.ends_with("_TRANSITIVE") { usize::MAX } else { (level != "NONE").into() };
     for version in versions.iter().rev().take(count) {
         let mut found = Vec::new();
@@ -183,10 +202,10 @@ fn problems(cx: &Context<'_>, new: &Schema, versions: &[&Version]) -> Vec<String
             }
             Ok(old) => {
                 if !level.starts_with("FORWARD") {
-                    found.extend(new.problems_reading(&old, true));
+                    found.extend(new.problems_reading_with(&old, true, is_lenient));
                 }
                 if !level.starts_with("BACKWARD") {
-                    found.extend(old.problems_reading(new, false));
+                    found.extend(old.problems_reading_with(new, false, is_lenient));
                 }
             }
         }
@@ -208,6 +227,10 @@ fn wanted(cx: &Context<'_>, name: &str) -> Result<Option<i32>> {
 }
 
 pub(super) fn register(cx: &mut Context<'_>) -> Result<Value> {
+    let changes_tags = |name: &&str| cx.body[name].get(0).is_some() || cx.body[name] == true;
+    if let Some(name) = TAG_CHANGES.into_iter().find(changes_tags) {
+        return unsupported(name);
+    }
     let (given, id, number) = (given(cx)?, wanted(cx, "id")?, wanted(cx, "version")?);
     let live = cx.versions(false).unwrap_or_default();
     let mut fitting = live.clone();
@@ -228,7 +251,17 @@ pub(super) fn register(cx: &mut Context<'_>) -> Result<Value> {
         (false, None) if number.is_some_and(|it| it != next) => {
             return fail(INVALID_VERSION, format!("the next version of {} is {next}", cx.subject));
         }
-        (false, None) => evolved(cx, &given, &live)?,
+        (false, None) => {
+            if number.is_none()
+                && let Some(older) = older_version(cx, &given, &live)
+            {
+                return match cx.state.can_stand_for(&given, older) {
+                    true => cx.show(older),
+                    false => show_variant(cx, &given, older),
+                };
+            }
+            evolved(cx, &given, &live)?
+        }
     };
     new.version = number.unwrap_or(next);
     store(cx, &new)?;
@@ -241,6 +274,20 @@ pub(super) fn register(cx: &mut Context<'_>) -> Result<Value> {
         );
     }
     cx.show(&new)
+}
+
+/// The version before the latest from which `given` differs only in its message indexes. It is then
+/// no new schema, and must neither be compared with the latest nor replace it.
+fn older_version<'a>(
+    cx: &Context<'_>,
+    given: &Version,
+    live: &[&'a Version],
+) -> Option<&'a Version> {
+    let is_meant =
+        |it: &Version| fits_contract(given, it) && cx.state.equivalent(given, it).is_some();
+    let (latest, older) = live.split_last()?;
+    let found = older.iter().copied().rfind(|it| is_meant(it))?;
+    (!is_meant(latest) && !is_reordered(cx, given, found)).then_some(found)
 }
 
 /// Adds a version if there is memory for it. What `_schemas` has already is always loaded.
@@ -273,9 +320,15 @@ fn reuse(cx: &Context<'_>, known: &Version) -> Version {
 }
 
 fn evolved(cx: &Context<'_>, given: &Version, live: &[&Version]) -> Result<Version> {
+    check_new_name(cx)?;
     let schema = cx.state.parsed(given)?;
     check_validity(cx, given, &schema)?;
-    let problems = problems(cx, &schema, live);
+    let mut problems = problems(cx, &schema, live);
+    if !problems.is_empty() && cx.flag("force") {
+        // It does what the level NONE would.
+        cx.require(Operation::AlterConfigs, cx.subject)?;
+        problems.clear();
+    }
     if !problems.is_empty() {
         let (subject, level, all) = (cx.subject, LEVEL.effective(cx), problems.join("; "));
         return fail(
@@ -298,11 +351,11 @@ fn evolved(cx: &Context<'_>, given: &Version, live: &[&Version]) -> Result<Versi
 pub(super) fn assign_id(cx: &Context<'_>, given: &Version, mut new: Version) -> Result<Version> {
     let context = subject::split(cx.subject).0;
     let count = new.definition.references.len();
-    let known = cx.state.within(context).find(|it| {
-        it.definition.references.len() == count
-            && cx.state.is_same(&new, it)
-            && !is_reordered(cx, given, it)
+    let known = cx.state.find_same(&new, |it| {
+        subject::split(&it.subject).0 == context
+            && it.definition.references.len() == count
             && it.contract() == new.rest
+            && !is_reordered(cx, given, it)
     });
     match known {
         Some(known) => new = reuse(cx, known),

@@ -4,7 +4,8 @@ use serde_json::{Value, json};
 
 use super::context::Context;
 use crate::error::{
-    INVALID_LEVEL, INVALID_MODE, NO_LEVEL, NO_MODE, NO_SUBJECT, NOT_PERMITTED, Result, error, fail,
+    INVALID_LEVEL, INVALID_MODE, INVALID_SUBJECT, NO_LEVEL, NO_MODE, NO_SUBJECT, NOT_PERMITTED,
+    Result, error, fail, unsupported,
 };
 use crate::record::{KeyType, Record, key};
 use crate::state::Fields;
@@ -37,6 +38,14 @@ pub(super) const LEVEL: Setting = Setting {
     invalid_code: INVALID_LEVEL,
 };
 
+/// How strictly JSON Schemas are compared.
+pub(super) const POLICY: Setting = Setting {
+    name: "compatibilityPolicy",
+    field: "compatibilityPolicy",
+    values: &["STRICT", "LENIENT"],
+    ..LEVEL
+};
+
 pub(super) const MODE: Setting = Setting {
     name: "mode",
     kind: KeyType::Mode,
@@ -51,18 +60,19 @@ const OVERRIDE: &str = "READONLY_OVERRIDE";
 
 pub(super) const VALIDATE: &str = "validateNewSchemas";
 
-/// The boolean settings of `/config`.
-pub(crate) const FLAGS: [&str; 2] = ["normalize", VALIDATE];
-
-/// Confluent's settings that would have no effect here.
-pub(crate) const UNSUPPORTED: [&str; 6] = [
-    "alias",
-    "compatibilityGroup",
-    "defaultMetadata",
-    "overrideMetadata",
-    "defaultRuleSet",
-    "overrideRuleSet",
-];
+/// What is stored for a field of `/config` other than the level; `None` if it asks for nothing.
+/// Fails for a setting that would have no effect.
+pub(crate) fn other_setting(name: &str, value: &Value) -> Result<Option<Value>> {
+    match (name, value) {
+        _ if value.is_null() || value == "" => Ok(None),
+        ("compatibility" | "compatibilityLevel", _)
+        | ("validateFields" | "validateRules", Value::Bool(false)) => Ok(None),
+        ("normalize" | VALIDATE, Value::Bool(_)) => Ok(Some(value.clone())),
+        ("normalize" | VALIDATE, _) => fail(INVALID_LEVEL, format!("{name} must be true or false")),
+        _ if name == POLICY.field => Ok(Some(POLICY.parse(value)?.into())),
+        _ => unsupported(name),
+    }
+}
 
 impl Setting {
     pub(super) fn effective<'a>(&self, cx: &Context<'a>) -> &'a str {
@@ -124,6 +134,16 @@ pub(super) fn validates_new_schemas(cx: &Context<'_>) -> bool {
         != Some(false)
 }
 
+/// Refuses a new subject that looks like another. An import keeps the names that it is given.
+pub(super) fn check_new_name(cx: &Context<'_>) -> Result<()> {
+    let name = subject::split(cx.subject).1;
+    if name.trim() != name && cx.state.versions(cx.subject).next().is_none() {
+        let text = format!("the subject '{name}' begins or ends with white space: remove that");
+        return fail(INVALID_SUBJECT, text);
+    }
+    Ok(())
+}
+
 pub(super) fn require_writable(cx: &Context<'_>) -> Result<()> {
     match MODE.effective(cx) {
         "READWRITE" | "IMPORT" => Ok(()),
@@ -137,12 +157,14 @@ pub(super) fn level(cx: &mut Context<'_>) -> Result<Value> {
 
 pub(super) fn set_level(cx: &mut Context<'_>) -> Result<Value> {
     require_writable(cx)?;
-    if let Some(name) = UNSUPPORTED.iter().find(|it| !cx.body[it].is_null() && cx.body[it] != "") {
-        return fail(NOT_PERMITTED, format!("{name} is not supported"));
+    check_new_name(cx)?;
+    let mut flags = Fields::new();
+    for (name, value) in cx.body.as_object().into_iter().flatten() {
+        flags.extend(other_setting(name, value)?.map(|it| (name.clone(), it)));
     }
-    let flags = FLAGS.into_iter().filter(|name| cx.body[name].is_boolean());
-    let flags: Fields = flags.map(|name| (name.to_owned(), cx.body[name].clone())).collect();
-    let level = &cx.body["compatibility"];
+    // Some tools send back what they have read, where the level has another name.
+    let level = cx.body.get("compatibility").filter(|it| !it.is_null());
+    let level = level.unwrap_or(&cx.body[LEVEL.field]);
     let level = (!level.is_null() || flags.is_empty()).then(|| LEVEL.parse(level)).transpose()?;
     LEVEL.set(cx, level, flags.clone())?;
     let mut response = Value::Object(flags);
@@ -182,5 +204,16 @@ pub(super) fn set_mode(cx: &mut Context<'_>) -> Result<Value> {
 }
 
 pub(super) fn reset_mode(cx: &mut Context<'_>) -> Result<Value> {
-    MODE.reset(cx)
+    let state = cx.state;
+    let mut members = Vec::new();
+    if cx.flag("recursive") && subject::topic_of(cx.subject).is_none() {
+        members.extend(state.scopes_with(KeyType::Mode));
+        members.retain(|it| *it != cx.subject && subject::split(it).0 == cx.subject);
+    }
+    for member in &members {
+        cx.require(Operation::AlterConfigs, member)?;
+        cx.records.extend(state.tombstones(key(KeyType::Mode, member, None)));
+    }
+    let before = MODE.reset(cx);
+    if members.is_empty() { before } else { Ok(json!({"mode": MODE.effective(cx)})) }
 }

@@ -3,6 +3,7 @@
 
 mod ids;
 mod java;
+mod options;
 
 use ottla_metadata::acl::Resource;
 

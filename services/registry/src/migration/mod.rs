@@ -70,9 +70,9 @@ impl Settings {
     }
 
     fn flags(&self) -> Map<String, Value> {
-        let mut flags = self.config.clone();
-        flags.retain(|name, value| api::FLAGS.contains(&name.as_str()) && value.is_boolean());
-        flags
+        let stored = |name: &String, value| api::other_setting(name, value).ok()?;
+        let all = self.config.iter();
+        all.filter_map(|(name, value)| Some((name.clone(), stored(name, value)?))).collect()
     }
 
     fn is_met_by(&self, found: &Self) -> bool {
@@ -132,10 +132,9 @@ pub async fn migrate(
         own.mode.take_if(|it| !it.starts_with("READONLY") || default_mode.as_ref() == Some(&*it));
         own.mode = own.mode.or(before.mode.clone().filter(|it| scope.is_empty() || it != "IMPORT"));
         report.changed_settings += usize::from(!own.is_met_by(&before));
-        for name in api::UNSUPPORTED {
-            if own.config.get(name).is_some_and(|value| !value.is_null() && *value != "") {
-                let what = format!("{}: {name} is not supported", label(scope));
-                report.add_obstacle(SETTINGS, what, ignored);
+        for (name, value) in &own.config {
+            if let Err(error) = api::other_setting(name, value) {
+                report.add_obstacle(SETTINGS, format!("{}: {error}", label(scope)), ignored);
             }
         }
         settings.push((scope, own));

@@ -3,10 +3,63 @@
 use std::collections::BTreeSet;
 
 use ottla_schema::{Fingerprint, Format, Origin, budget, fingerprint};
+use parking_lot::Mutex;
 
-use super::{State, Version};
+use super::{Index, State, Version};
+
+/// The versions by the digests of their fingerprints. A digest needs the parser, so a version is
+/// filed only when the next schema of its format is registered.
+#[derive(Default)]
+pub(super) struct Digests(Mutex<Filed>);
+
+#[derive(Clone, Default)]
+struct Filed {
+    by_digest: Index<[u8; 16]>,
+    /// By format. A version that cannot be parsed stays here.
+    pending: Index<u8>,
+}
+
+impl Clone for Digests {
+    fn clone(&self) -> Self {
+        Self(self.0.lock().clone().into())
+    }
+}
+
+impl Digests {
+    pub(super) fn update(&self, of: &Version, is_added: bool) {
+        let mut filed = self.0.lock();
+        let digest = of.fingerprint.get().and_then(Option::as_ref).map(|it| it.digest);
+        filed.pending.update(of.definition.format as u8, of.place(), is_added && digest.is_none());
+        if let Some(digest) = digest {
+            filed.by_digest.update(digest, of.place(), is_added);
+        }
+    }
+}
 
 impl State {
+    /// The first version with the schema of `new` that `is_wanted` accepts.
+    pub(crate) fn find_same(
+        &self,
+        new: &Version,
+        is_wanted: impl Fn(&Version) -> bool,
+    ) -> Option<&Version> {
+        let is_found = |it: &&Version| is_wanted(it) && self.is_same(new, it);
+        let Some(digest) = self.fingerprint(new).map(|it| it.digest) else {
+            return self.all().find(is_found);
+        };
+        // The lock is not held while the parser waits for memory.
+        let filed = || self.digests.0.lock().clone();
+        let format = new.definition.format as u8;
+        for version in filed().pending.get(format).filter_map(|it| self.at(it)) {
+            if self.fingerprint(version).is_some() {
+                self.digests.update(version, true);
+            }
+        }
+        let filed = filed();
+        let candidates = filed.by_digest.get(digest).chain(filed.pending.get(format));
+        candidates.filter_map(|it| self.at(it)).find(is_found)
+    }
+
     /// `None` if the schema cannot be parsed.
     pub(crate) fn fingerprint<'a>(&self, it: &'a Version) -> Option<&'a Fingerprint> {
         // `get_or_init` would hold a lock while the parser waits for memory.

@@ -3,15 +3,19 @@
 
 mod identity;
 mod ids;
+mod index;
 mod version;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use identity::Digests;
 use ids::Ids;
 pub use ids::Skipped;
+use index::Index;
 use ottla_schema::{Definition, Import, Schema, SchemaId, budget};
 use parking_lot::Mutex;
+use rpds::RedBlackTreeMapSync as SharedMap;
 use serde::Deserialize;
 use serde_json::{Map, Value};
 pub(crate) use version::Version;
@@ -29,8 +33,8 @@ pub(crate) const CONTRACT: [&str; 2] = ["metadata", "ruleSet"];
 
 /// A subject and a version number.
 type Place = (String, i32);
-type Index<K> = BTreeMap<K, BTreeSet<Place>>;
 
+/// A change copies the state while a call reads it, so the large maps share their contents.
 #[derive(Clone, Default)]
 pub(crate) struct State {
     cache: Arc<Mutex<Cache>>,
@@ -40,18 +44,19 @@ pub(crate) struct State {
     pub(crate) abandoned_timelines: i32,
     /// The highest id that the source of a mirror may have assigned before a failover.
     highest_source_id: i32,
-    subjects: BTreeMap<String, BTreeMap<i32, Arc<Version>>>,
+    subjects: SharedMap<String, BTreeMap<i32, Arc<Version>>>,
     /// The estimated memory of all versions, without their parsed schemas.
     pub(crate) bytes: usize,
     by_id: Index<SchemaId>,
     referrers: Index<Place>,
-    settings: BTreeMap<(KeyType, String), Fields>,
+    digests: Digests,
+    settings: SharedMap<(KeyType, String), Fields>,
     ids: BTreeMap<String, Ids>,
     /// The schemas that are not served although theirs is the last record with its key, by key.
     skipped: BTreeMap<Vec<u8>, Skipped>,
     /// Other registries' spellings of a key. Each needs its own tombstone, or its record would
     /// count again once compaction has removed ours.
-    spellings: BTreeMap<Vec<u8>, BTreeSet<Vec<u8>>>,
+    spellings: SharedMap<Vec<u8>, BTreeSet<Vec<u8>>>,
 }
 
 impl State {
@@ -81,7 +86,9 @@ impl State {
             None => self.change(&key, subject, json, is_own),
         };
         if own_key != raw_key && !is_void {
-            self.spellings.entry(own_key).or_default().insert(raw_key.to_vec());
+            let mut spellings = self.spellings.get(&own_key).cloned().unwrap_or_default();
+            spellings.insert(raw_key.to_vec());
+            self.spellings.insert_mut(own_key, spellings);
         }
         if let (Err(reason), Some(id)) = (&result, id) {
             let skipped = Skipped {
@@ -117,10 +124,10 @@ impl State {
                     self.insert(new);
                 }
             }
-            (kind @ (KeyType::Config | KeyType::Mode), fields) => {
-                self.settings.remove(&(kind, subject.to_owned()));
-                self.settings.extend(fields.map(|it| ((kind, subject.to_owned()), it.clone())));
-            }
+            (kind @ (KeyType::Config | KeyType::Mode), fields) => match fields {
+                Some(it) => self.settings.insert_mut((kind, subject.to_owned()), it.clone()),
+                None => _ = self.settings.remove_mut(&(kind, subject.to_owned())),
+            },
             (KeyType::DeleteSubject, Some(_)) => {
                 let last = number(&value, "version").unwrap_or(i32::MAX);
                 let all = self.subjects.get_mut(subject).into_iter();
@@ -141,7 +148,12 @@ impl State {
     fn insert(&mut self, new: Version) {
         self.bytes += new.memory();
         self.update_indexes(&new, true);
-        self.subjects.entry(new.subject.clone()).or_default().insert(new.version, Arc::new(new));
+        if !self.subjects.contains_key(&new.subject) {
+            self.subjects.insert_mut(new.subject.clone(), BTreeMap::new());
+        }
+        if let Some(versions) = self.subjects.get_mut(&new.subject) {
+            versions.insert(new.version, Arc::new(new));
+        }
     }
 
     fn remove(&mut self, subject: &str, version: i32) {
@@ -151,22 +163,18 @@ impl State {
         self.bytes -= old.memory();
         self.update_indexes(&old, false);
         if self.versions(subject).next().is_none() {
-            self.subjects.remove(subject);
+            self.subjects.remove_mut(subject);
         }
     }
 
     fn update_indexes(&mut self, of: &Version, is_added: bool) {
-        fn update<K: Ord>(index: &mut Index<K>, key: K, place: Place, is_added: bool) {
-            let mut places = index.remove(&key).unwrap_or_default();
-            _ = if is_added { places.insert(place) } else { places.remove(&place) };
-            index.extend((!places.is_empty()).then_some((key, places)));
-        }
+        self.digests.update(of, is_added);
         for id in [of.id.into(), of.guid()] {
-            update(&mut self.by_id, id, of.place(), is_added);
+            self.by_id.update(id, of.place(), is_added);
         }
         for it in &of.definition.references {
             let target = (subject::relative_to(&of.subject, &it.subject), it.version);
-            update(&mut self.referrers, target, of.place(), is_added);
+            self.referrers.update(target, of.place(), is_added);
         }
     }
 
@@ -191,15 +199,12 @@ impl State {
         self.subjects.get(subject)?.get(&version).map(Arc::as_ref)
     }
 
-    fn at<'a>(&'a self, places: Option<&'a BTreeSet<Place>>) -> impl Iterator<Item = &'a Version> {
-        places
-            .into_iter()
-            .flatten()
-            .filter_map(|(subject, version)| self.version(subject, *version))
+    fn at(&self, (subject, version): &Place) -> Option<&Version> {
+        self.version(subject, *version)
     }
 
     pub(crate) fn in_any_context(&self, id: SchemaId) -> impl Iterator<Item = &Version> {
-        self.at(self.by_id.get(&id))
+        self.by_id.get(id).filter_map(|it| self.at(it))
     }
 
     /// The versions with an id in the context of `subject`, or with a GUID in any context.
@@ -214,12 +219,17 @@ impl State {
     }
 
     pub(crate) fn referrers(&self, of: &Version) -> impl Iterator<Item = &Version> + use<'_> {
-        self.at(self.referrers.get(&of.place()))
+        self.referrers.get(of.place()).filter_map(|it| self.at(it))
     }
 
     /// The CONFIG or MODE of a subject, of a context, or with an empty name of the registry.
     pub(crate) fn setting(&self, kind: KeyType, scope: &str) -> Option<&Fields> {
         self.settings.get(&(kind, scope.to_owned()))
+    }
+
+    /// The subjects and contexts that have a CONFIG or a MODE of their own.
+    pub(crate) fn scopes_with(&self, kind: KeyType) -> impl Iterator<Item = &str> {
+        self.settings.keys().filter(move |it| it.0 == kind).map(|it| it.1.as_str())
     }
 
     pub(crate) fn tombstones(&self, key: Vec<u8>) -> impl Iterator<Item = Record> {

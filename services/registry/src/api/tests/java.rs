@@ -193,6 +193,18 @@ fn a_serializer_with_other_indexes_gets_an_id_but_no_live_version() {
 }
 
 #[test]
+fn a_serializer_of_an_older_version_registers_without_replacing_the_latest() {
+    let mut log = Log::default();
+    log.register("a", event(MAP));
+    log.register("a", event(&format!("{MAP} message New {{}}")));
+    for _ in 0..2 {
+        let found = log.call(REGISTER.of("a").body(descriptor(SPELLED_MAP)));
+        assert_eq!(json!([found["id"], found["version"]]), json!([3, 1]));
+    }
+    assert_eq!((log.call(VERSIONS.of("a")), log.records.len()), (json!([1, 2]), 3));
+}
+
+#[test]
 fn a_read_only_registry_serves_variants_but_adds_none() {
     let mut log = Log::default();
     log.register("a", event(MAP));
