@@ -45,7 +45,57 @@ fn the_record_of_an_avro_union_is_not_guessed() {
     assert_outcome(&parse(Format::Avro, json!([created, paid])), r#"{"id":1}"#, Ok(r#"{"id":1}"#));
     let alike = parse(Format::Avro, json!([paid, cancelled]));
     assert_outcome(&alike, r#"{"id":1}"#, Err("fits Paid and Cancelled"));
-    assert_outcome(&alike, r#"{"Cancelled":{"id":1}}"#, Ok(r#"{"id":1}"#));
+    assert_outcome(&alike, r#"{"Cancelled":{"id":1}}"#, Ok(r#"{"Cancelled":{"id":1}}"#));
+}
+
+#[test]
+fn a_branch_is_named_only_if_its_bare_text_would_mean_another() {
+    let colour = json!({"type": "enum", "name": "n.Colour", "symbols": ["RED"]});
+    let record = |name, kind| {
+        let field = json!({"name": "v", "type": kind});
+        json!({"type": "record", "name": name, "fields": [field]})
+    };
+    let longs = json!({"type": "map", "values": "long"});
+    let maps = json!({"type": "map", "values": longs});
+    for (union, texts) in [
+        (json!(["null", "int", "long"]), r#"null,5,{"long":5},5000000000"#),
+        (json!(["long", "int"]), r#"5,{"int":5}"#),
+        (json!(["float", "double"]), r#"1.5,{"float":1.5},{"float":7.038531e-26}"#),
+        (json!(["string", colour]), r#""RED",{"n.Colour":"RED"}"#),
+        (json!([colour, "string"]), r#""RED",{"string":"RED"},"BLUE""#),
+        (json!(["bytes", "string"]), r#""AQ==",{"bytes":"AQ=="}"#),
+        (json!(["string", "double"]), r#"1.5,"NaN",{"double":"NaN"}"#),
+        (
+            json!([record("A", "long"), record("B", "string")]),
+            r#"{"v":1},{"v":"x"},{"B":{"v":"1"}}"#,
+        ),
+        (json!([longs, record("A", "int")]), r#"{"v":1},{"A":{"v":1}}"#),
+        (json!([maps, record("A", "int")]), r#"{"map":{"map":{}}}"#),
+        (json!(["int", "long", longs]), r#"{"int":1},{"long":1},{"map":{"long":1}}"#),
+    ] {
+        let schema = parse(Format::Avro, json!({"type": "array", "items": union}));
+        let list = format!("[{texts}]");
+        assert_outcome(&schema, &list, Ok(&list));
+    }
+}
+
+#[test]
+fn a_default_is_the_first_branch_of_its_json_type() {
+    let field = json!({"name": "v", "type": ["bytes", "string"], "default": "a"});
+    let schema = parse(Format::Avro, json!({"type": "record", "name": "R", "fields": [field]}));
+    assert_outcome(&schema, "{}", Ok(r#"{"v":{"bytes":"YQ=="}}"#));
+}
+
+#[test]
+fn new_data_may_not_have_a_time_in_another_unit() {
+    let at = json!({"type": "long", "logicalType": "timestamp-millis"});
+    let schema = parse(Format::Avro, json!({"type": "map", "values": [at, "double"]}));
+    let encode = |at: &str| schema.encode_new(1, &format!(r#"{{"at":{at}}}"#), None);
+    let refusal = encode("1798911471").unwrap_err().to_string();
+    assert!(refusal.starts_with("field at: 1798911471 would mean 1970-01-21"), "{refusal}");
+    assert!(encode("1798911471000").is_ok());
+    let copied = schema.encode_text(1, r#"{"at":1798911471}"#, JsonStyle::Plain, None);
+    assert_eq!(encode(r#""1970-01-21T19:41:51.471Z""#), copied);
 }
 
 #[test]
@@ -60,6 +110,10 @@ fn protobuf_refuses_what_it_would_change() {
     assert_outcome(&schema, r#"{"an_id":1,"anId":2}"#, Err("also given"));
     assert_outcome(&schema, r#"{"m":{"a":1,"a":2}}"#, Err("twice"));
     assert_outcome(&schema, r#"{"f":["1e39"]}"#, Err("too large"));
+    let crossed = r#"syntax = "proto2";
+        message M { optional int32 a = 1 [json_name = "b"];
+                    optional int32 b = 2 [json_name = "c"]; }"#;
+    assert_outcome(&parse(Format::Protobuf, crossed), r#"{"b":1}"#, Err("JSON name of a"));
 }
 
 #[test]

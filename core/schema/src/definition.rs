@@ -60,7 +60,8 @@ impl TryFrom<String> for Format {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum JsonStyle {
-    /// Unions are bare, bytes are base64, and decimals are strings such as `"12.50"`.
+    /// Bytes are base64, and decimals are strings such as `"12.50"`. A union is bare, unless its
+    /// text would be encoded as another branch: then it is wrapped, as in `{"long": 5}`.
     #[default]
     Plain,
     /// Like `Plain`, but decimals are bytes.

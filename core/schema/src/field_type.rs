@@ -16,6 +16,12 @@ pub enum FieldKind {
     Literal,
     /// As a whole number.
     Integer,
+    /// As a date in ISO 8601.
+    Date,
+    /// As a date and a time without a zone.
+    LocalTime,
+    /// As a date and a time with a zone.
+    Instant,
 }
 
 /// The type of a field.
@@ -40,6 +46,9 @@ impl FieldType {
             _ if field.is_list() => FieldKind::Literal,
             Kind::String | Kind::Bytes => FieldKind::Text,
             Kind::Message(it) if it.full_name() == "google.protobuf.StringValue" => FieldKind::Text,
+            Kind::Message(it) if it.full_name() == "google.protobuf.Timestamp" => {
+                FieldKind::Instant
+            }
             Kind::Message(_) | Kind::Enum(_) | Kind::Bool | Kind::Float | Kind::Double => {
                 FieldKind::Literal
             }
@@ -50,18 +59,30 @@ impl FieldType {
 
     pub(crate) fn in_json_schema(root: &Value, name: &str) -> Option<Self> {
         let field = branches(root, root).into_iter().find_map(|it| it["properties"].get(name))?;
-        let names = branches(root, field).into_iter().flat_map(|schema| match &schema["type"] {
+        let all = branches(root, field);
+        let text = match all.iter().find_map(|schema| schema["format"].as_str()) {
+            Some("date") => FieldKind::Date,
+            Some("date-time") => FieldKind::Instant,
+            _ => FieldKind::Text,
+        };
+        let names = all.into_iter().flat_map(|schema| match &schema["type"] {
             Value::Array(names) => names.as_slice(),
             name => std::slice::from_ref(name),
         });
         let kinds = names.filter_map(Value::as_str).map(|name| match name {
             "null" => None,
-            "string" => Some(FieldKind::Text),
+            "string" => Some(text),
             "integer" => Some(FieldKind::Integer),
             _ => Some(FieldKind::Literal),
         });
         Some(Self::of_union(&kinds.collect::<Vec<_>>()))
     }
+}
+
+/// The names of the top-level fields of a JSON Schema.
+pub(crate) fn names_in_json_schema(root: &Value) -> Vec<String> {
+    let objects = branches(root, root).into_iter().filter_map(|it| it["properties"].as_object());
+    objects.flat_map(|it| it.keys().cloned()).collect()
 }
 
 /// A JSON Schema, and those in the same document that it refers to or combines.

@@ -21,6 +21,7 @@ mod protobuf;
 mod schema;
 #[cfg(test)]
 mod tests;
+mod tree;
 
 pub use avro::iso_timestamp;
 pub use definition::{Definition, Format, Import, JsonStyle, Origin, Reference, compact_json};

@@ -6,15 +6,16 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 
-use crate::avro::{self, Avro, Times};
+use crate::avro::{self, Avro, Variation};
 use crate::budget::on_large_stack;
 use crate::definition::{compact_json, parse_json};
 use crate::error::{Result, fail, shortened};
 use crate::framing::prefix;
 use crate::json::{self, JsonSchema};
-use crate::memory::{check_full_names, check_schema, full_name_bytes, parse_value};
+use crate::memory::{check_full_names, check_schema, children, full_name_bytes, parse_value};
 use crate::numbers::RoundedNumbers;
 use crate::protobuf::{Longs, Protobuf, has_fixed_order};
+use crate::tree::Tree;
 use crate::{
     Definition, FieldType, Format, Framed, Import, JsonStyle, MAX_PROBLEMS, Origin, SchemaError,
 };
@@ -168,6 +169,20 @@ impl Schema {
         }
     }
 
+    /// The names of the top-level fields. `message` names a Protobuf message other than the first.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn field_names(&self, message: Option<&str>) -> Vec<String> {
+        match &self.parsed {
+            Parsed::Avro(avro) => avro.field_names(),
+            Parsed::Protobuf(protobuf) => match protobuf.message(message) {
+                Ok(message) => message.fields().map(|it| it.name().to_owned()).collect(),
+                Err(_) => Vec::new(),
+            },
+            Parsed::Json(json) => json.field_names(),
+        }
+    }
+
     fn avro(&self) -> Option<&Avro> {
         if let Parsed::Avro(avro) = &self.parsed { Some(avro) } else { None }
     }
@@ -219,10 +234,25 @@ impl Schema {
     #[doc(hidden)]
     #[must_use]
     pub fn problems_reading(&self, writer: &Self, is_new: bool) -> Vec<String> {
+        self.problems_reading_with(writer, is_new, false)
+    }
+
+    /// The same under a policy. A lenient one lets the objects of JSON Schema gain and lose
+    /// optional properties.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn problems_reading_with(
+        &self,
+        writer: &Self,
+        is_new: bool,
+        is_lenient: bool,
+    ) -> Vec<String> {
         let problems = match (&self.parsed, &writer.parsed) {
             (Parsed::Avro(it), Parsed::Avro(writer)) => it.problems_reading(writer, is_new),
             (Parsed::Protobuf(it), Parsed::Protobuf(writer)) => it.problems_reading(writer, is_new),
-            (Parsed::Json(it), Parsed::Json(writer)) => it.problems_reading(writer, is_new),
+            (Parsed::Json(it), Parsed::Json(writer)) => {
+                it.problems_reading(writer, is_new, is_lenient)
+            }
             _ => vec![format!(
                 "{} cannot be read as {}: keep the format, or use another subject",
                 writer.format(),
@@ -238,7 +268,7 @@ impl Schema {
     /// The bytes were not written with this schema.
     pub fn decode(&self, framed: &Framed<'_>, style: JsonStyle) -> Result<String> {
         match &self.parsed {
-            Parsed::Avro(avro) => avro.decode(framed.body, style, Times::Numbers),
+            Parsed::Avro(avro) => avro.decode(framed.body, style, Variation::None),
             Parsed::Protobuf(protobuf) => protobuf.decode(framed, Longs::Strings),
             Parsed::Json(_) => json::decode(framed.body),
         }
@@ -248,16 +278,19 @@ impl Schema {
     #[doc(hidden)]
     pub fn decode_with_iso_times(&self, framed: &Framed<'_>) -> Result<String> {
         match self.avro() {
-            Some(avro) => avro.decode(framed.body, JsonStyle::Plain, Times::Iso),
+            Some(avro) => avro.decode(framed.body, JsonStyle::Plain, Variation::IsoTimes),
             None => self.decode(framed, JsonStyle::Plain),
         }
     }
 
-    /// Describes the first time in a valid key or value that was probably meant in another unit.
+    /// Like [`decode`](Self::decode), for a reader that knows the type of each Avro field but a
+    /// union of several types: those unions are in the plain style, and the rest is in the raw one.
     #[doc(hidden)]
-    #[must_use]
-    pub fn implausible_time(&self, framed: &Framed<'_>) -> Option<SchemaError> {
-        self.avro()?.check_times(framed.body).err()
+    pub fn decode_for_types(&self, framed: &Framed<'_>) -> Result<String> {
+        match self.avro() {
+            Some(avro) => avro.decode(framed.body, JsonStyle::Raw, Variation::PlainChoices),
+            None => self.decode(framed, JsonStyle::Raw),
+        }
     }
 
     /// Checks a key or value.
@@ -311,6 +344,24 @@ impl Schema {
         }
     }
 
+    /// Like [`encode_text`](Self::encode_text) in the plain style, for new data. It also refuses a
+    /// number for an Avro time that was probably meant in another unit, such as Unix seconds.
+    #[doc(hidden)]
+    pub fn encode_new(&self, id: i32, json: &str, message: Option<&str>) -> Result<Vec<u8>> {
+        let Some(avro) = self.avro() else {
+            return self.encode_text(id, json, JsonStyle::Plain, message);
+        };
+        let (value, mut out) = (parse_value(json.as_bytes())?, prefix(id));
+        avro.encode(
+            &value,
+            &RoundedNumbers::find(json, &value)?,
+            JsonStyle::Plain,
+            true,
+            &mut out,
+        )?;
+        Ok(out)
+    }
+
     /// Whether the JSON of a key or value is encoded to the same bytes each time.
     #[doc(hidden)]
     #[must_use]
@@ -331,7 +382,7 @@ impl Schema {
     ) -> Result<Vec<u8>> {
         let mut out = prefix(id);
         match &self.parsed {
-            Parsed::Avro(avro) => avro.encode(value, rounded, style, &mut out)?,
+            Parsed::Avro(avro) => avro.encode(value, rounded, style, false, &mut out)?,
             Parsed::Protobuf(protobuf) => protobuf.encode(value, rounded, message, &mut out)?,
             Parsed::Json(json) => {
                 json.validate(value)?;
@@ -346,6 +397,9 @@ impl Schema {
     pub fn serialize(&self, id: i32, value: &impl Serialize) -> Result<Vec<u8>> {
         let Some(avro) = self.avro() else {
             let json = serde_json::to_value(value).or_else(fail)?;
+            if has_null(&json) && !Tree::of(value, true)?.is_finite() {
+                return fail("infinity and NaN can only be written with an Avro schema");
+            }
             return self.encode(id, &json, JsonStyle::Plain, None);
         };
         let mut out = prefix(id);
@@ -369,6 +423,10 @@ impl Schema {
             _ => fail(format!("expected {}, found {}", reader.format(), self.format())),
         }
     }
+}
+
+fn has_null(json: &Value) -> bool {
+    json.is_null() || children(json).any(has_null)
 }
 
 impl fmt::Debug for Schema {

@@ -2,6 +2,7 @@
 
 mod java;
 mod recursion;
+mod rust;
 
 use serde_json::{Value, json};
 

@@ -64,20 +64,8 @@ impl Check<'_> {
         }
     }
 
-    /// Whether the types match, or the writer's is promoted, without regard to what they contain.
     fn is_candidate(&self, reader: &Type, writer: &Type) -> bool {
-        match (reader, writer) {
-            (Type::Union(branches), _) => branches.iter().any(|it| self.is_candidate(it, writer)),
-            (Type::Named(reader), Type::Named(writer)) => {
-                self.reader.named[*reader].reads(&self.writer.named[*writer])
-            }
-            (Type::Long(_), Type::Int(_))
-            | (Type::Float, Type::Int(_) | Type::Long(_))
-            | (Type::Double, Type::Int(_) | Type::Long(_) | Type::Float)
-            | (Type::String, Type::Bytes(_))
-            | (Type::Bytes(_), Type::String) => true,
-            _ => std::mem::discriminant(reader) == std::mem::discriminant(writer),
-        }
+        self.reader.matches(reader, self.writer, writer)
     }
 
     fn mismatch(&self, reader: &Type, writer: &Type, at: &str) -> String {
@@ -96,9 +84,9 @@ impl Check<'_> {
             (Shape::Record(wanted), Shape::Record(written)) => {
                 self.fields(name, wanted, written, depth)
             }
-            (Shape::Enum { symbols, has_default }, Shape::Enum { symbols: written, .. }) => {
+            (Shape::Enum { symbols, default }, Shape::Enum { symbols: written, .. }) => {
                 let known: BTreeSet<_> = symbols.iter().collect();
-                let unknown = written.iter().filter(|it| !has_default && !known.contains(it));
+                let unknown = written.iter().filter(|it| default.is_none() && !known.contains(it));
                 let cure = match self.is_reader_new {
                     true => "was removed: keep it, or give the enum a \"default\"",
                     false => "is new: first register a version in which the enum has a \"default\"",

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::Value;
 
-use super::model::{Decimal, Field, MAX_DECIMAL_SIZE, Model, Named, Scale, Shape, Type};
+use super::model::{Decimal, Field, MAX_DECIMAL_SIZE, Model, Named, Scale, Shape, Type, Union};
 use super::rewrite::{defined_name, namespace_of, qualified};
 use super::times::Time;
 use crate::error::{Result, fail};
@@ -62,7 +62,7 @@ impl Parser {
                 branch => branches.push(branch),
             }
         }
-        Ok(Type::Union(branches))
+        Ok(Type::Union(Union::new(branches)))
     }
 
     fn object(&mut self, node: &Value, namespace: &str) -> Result<Type> {
@@ -118,6 +118,7 @@ impl Parser {
             let name = required(field["name"].as_str(), "name")?;
             fields.push(Field {
                 name: name.to_owned(),
+                key: format!("{}:", Value::from(name)),
                 aliases: strings(&field["aliases"]).unwrap_or_default(),
                 kind: self.child(field, "type", namespace).map_err(|error| error.within(name))?,
                 default: field.get("default").cloned(),
@@ -139,7 +140,7 @@ fn enumeration(node: &Value) -> Result<Shape> {
         Some(default) if symbols.iter().all(|symbol| symbol != default) => {
             fail(format!("the default {default} is not one of the symbols"))
         }
-        default => Ok(Shape::Enum { symbols, has_default: default.is_some() }),
+        default => Ok(Shape::Enum { symbols, default: default.map(str::to_owned) }),
     }
 }
 

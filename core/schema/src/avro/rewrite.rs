@@ -180,26 +180,3 @@ pub(super) fn inlined(text: &str, imports: &[Import]) -> Result<Value> {
     })?;
     Ok(json)
 }
-
-/// The schema as `apache-avro` accepts it. The names of types do not affect a Rust value.
-pub(super) fn for_library(mut json: Value, has_defaults: bool) -> Result<Value> {
-    fn make_valid(name: &mut Value) {
-        if let Value::String(name) = name {
-            *name = name.replace(|it: char| !it.is_ascii_alphanumeric() && it != '.', "_");
-        }
-    }
-    walk(&mut json, "", 0, &mut |node, _| {
-        make_valid(node);
-        for key in ["name", "namespace"] {
-            node.get_mut(key).into_iter().for_each(make_valid);
-        }
-        if node["type"] == "error" {
-            node["type"] = "record".into();
-        }
-        if !has_defaults {
-            fields(node).filter_map(Value::as_object_mut).for_each(|it| _ = it.remove("default"));
-        }
-        Ok(())
-    })?;
-    Ok(json)
-}

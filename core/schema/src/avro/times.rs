@@ -85,7 +85,11 @@ impl Time {
     pub(super) fn doubt(self, number: i64) -> Option<String> {
         let (is_unlikely, unit) = match self {
             Self::OfDay(_) => return None,
-            Self::Date => (number >= FIRST_UNLIKELY_DAY && number != LAST_DAY, "days"),
+            // The end of a distant year often stands for "never".
+            Self::Date => {
+                let is_never = || self.text(number).is_some_and(|it| it.ends_with("-12-31"));
+                (number >= FIRST_UNLIKELY_DAY && !is_never(), "days")
+            }
             Self::Timestamp(digits) | Self::LocalTimestamp(digits) => {
                 let per_day = DAY_MS / 1000 * 10_i64.pow(digits.into());
                 let seconds = number / 10_i64.pow(digits.into());
@@ -103,8 +107,8 @@ impl Time {
         };
         is_unlikely.then(|| {
             format!(
-                "{number} means {}, because the logicalType counts {unit} since 1970: if that is \
-                 wrong, write times such as {}",
+                "{number} would mean {}, because the logicalType counts {unit} since 1970: convert \
+                 the number, or write the time as text, such as {}",
                 self.text(number).as_deref().unwrap_or("a time after the year 9999"),
                 self.example()
             )
@@ -139,8 +143,9 @@ fn since_epoch(text: &str, digits: u8) -> Option<i64> {
     if fraction.len() > width {
         return None;
     }
-    let units = format!("{fraction:0<width$}").parse().ok()?;
-    seconds.checked_mul(10_i64.pow(digits.into()))?.checked_add(units)
+    let units: i128 = format!("{fraction:0<width$}").parse().ok()?;
+    // The whole seconds of the earliest time lie below the range of a long.
+    (i128::from(seconds) * 10_i128.pow(digits.into()) + units).try_into().ok()
 }
 
 #[cfg(test)]

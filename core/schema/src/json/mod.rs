@@ -3,6 +3,8 @@
 mod compatibility;
 mod deadline;
 mod document;
+mod java_patterns;
+mod lenient;
 mod patterns;
 mod references;
 mod rewrite;
@@ -63,6 +65,10 @@ impl JsonSchema {
         FieldType::in_json_schema(&self.document.json, name)
     }
 
+    pub(crate) fn field_names(&self) -> Vec<String> {
+        crate::field_type::names_in_json_schema(&self.document.json)
+    }
+
     pub(crate) fn title(&self) -> Result<&str> {
         self.document.json["title"].as_str().map_or_else(|| fail("the schema has no title"), Ok)
     }
@@ -88,12 +94,22 @@ impl JsonSchema {
         result.map_err(|error| at(error.instance_path().as_str(), error.masked()))
     }
 
-    pub(crate) fn problems_reading(&self, writer: &Self, is_new: bool) -> Vec<String> {
+    pub(crate) fn problems_reading(
+        &self,
+        writer: &Self,
+        is_new: bool,
+        is_lenient: bool,
+    ) -> Vec<String> {
         if let Err(error) = self.compiled.as_ref().and(writer.compiled.as_ref()) {
             return vec![format!("{error}: delete that version, or use the level NONE")];
         }
         let problems =
-            deadline::run([&self.document, &writer.document], move |[reader, writer]| {
+            deadline::run([&self.document, &writer.document], move |[mut reader, writer]| {
+                let problems = compatibility::problems(&reader, &writer, is_new);
+                if problems.is_empty() || !is_lenient {
+                    return problems;
+                }
+                lenient::loosen(&mut reader.json, &writer.json);
                 compatibility::problems(&reader, &writer, is_new)
             });
         problems.unwrap_or_else(|why| {

@@ -71,6 +71,10 @@ fn check_fields(
             let reason = format!("it is also given as {}", field.json_name());
             return Err(SchemaError::new(reason).within(name));
         }
+        if kind.get_field_by_name(name).is_some_and(|it| it != field) {
+            let reason = format!("it is also the JSON name of {}", field.name());
+            return Err(SchemaError::new(reason).within(name));
+        }
         let item = match field.kind() {
             Kind::Message(entry) if field.is_map() => entry.map_entry_value_field().kind(),
             other => other,
