@@ -7,18 +7,21 @@ use std::os::unix::fs::FileExt;
 use std::path::Path;
 use std::time::Duration;
 
+use bytes::Bytes;
 use tokio::time::{Instant, sleep};
 
 use super::cursor::{MAX_LINE_BYTES, Next, open};
 use super::rotation;
 use super::tail::{Followed, Tail};
+use crate::convert::passes_bytes;
 use crate::{
-    Config, Error, Offsets, Problem, Record, Result, Setting, Sink, SinkRecord, Source,
-    SourceContext, Text,
+    Config, Data, Error, Offsets, Problem, Record, Result, Setting, Sink, SinkRecord, Source,
+    SourceContext, Text, Value,
 };
 
 const SCAN_INTERVAL: Duration = Duration::from_millis(100);
 const MAX_WARNINGS: usize = 5;
+const BYTE_ORDER_MARK: &[u8] = "\u{feff}".as_bytes();
 const PATH_HEADER: &str = "ottla.file.header";
 
 pub(crate) struct FileSource;
@@ -47,9 +50,7 @@ impl Source for FileSource {
     }
 
     async fn run(config: &Config, context: &mut SourceContext) -> Result<()> {
-        let (mut tail, topic) =
-            (Tail::new(config, context.offsets())?, config.string("topic").into());
-        let header = config.get(PATH_HEADER).map(Text::from);
+        let (mut tail, output) = (Tail::new(config, context.offsets())?, Output::new(config));
         loop {
             let started = Instant::now();
             let is_settled = tail.scan()?;
@@ -58,7 +59,7 @@ impl Source for FileSource {
             context.ready();
             context.warn(warning(config, &tail).as_deref());
             if is_settled {
-                send_backlog(&mut tail, &topic, header.as_ref(), context).await?;
+                send_backlog(&mut tail, &output, context).await?;
             }
             sleep(pause).await;
         }
@@ -79,15 +80,40 @@ fn warning(config: &Config, tail: &Tail<'_>) -> Option<String> {
     }
 }
 
+/// How lines become records.
+struct Output {
+    topic: Text,
+    header: Option<Text>,
+    /// Other converters would write a line that is no text in base64.
+    passes_bytes: bool,
+}
+
+impl Output {
+    fn new(config: &Config) -> Self {
+        Self {
+            topic: config.string("topic").into(),
+            header: config.get(PATH_HEADER).map(Text::from),
+            passes_bytes: passes_bytes(config),
+        }
+    }
+
+    /// `None` for a line that the topic cannot get as it is.
+    fn value(&self, line: Bytes) -> Option<Data> {
+        match Text::from_utf8(line.clone()) {
+            Ok(text) => Some(text.into()),
+            Err(_) => self.passes_bytes.then(|| Value::Bytes(line).into()),
+        }
+    }
+}
+
 async fn send_backlog(
     tail: &mut Tail<'_>,
-    topic: &Text,
-    header: Option<&Text>,
+    output: &Output,
     context: &mut SourceContext,
 ) -> Result<()> {
     for (id, length) in tail.backlog()? {
         while let Some(file) = tail.files.get_mut(&id).filter(|it| it.mark.position < length)
-            && send_lines(file, topic, header, context).await?
+            && send_lines(file, output, context).await?
         {
             tail.save(|partition, offset| context.set_offset(partition, offset));
             context.checkpoint().await?;
@@ -100,29 +126,41 @@ async fn send_backlog(
 /// Sends the lines of one read, and returns whether the position has moved.
 async fn send_lines(
     file: &mut Followed,
-    topic: &Text,
-    header: Option<&Text>,
+    output: &Output,
     context: &mut SourceContext,
 ) -> Result<bool> {
     let (position, next) = (file.mark.position, file.next()?);
     let path = file.path.display();
-    let text = match next {
+    let bytes = match next {
         Next::End => return Ok(false),
         Next::TooLong => {
             let reason =
                 format!("{path}: the line at byte {position} exceeds {MAX_LINE_BYTES} bytes");
             return context.reject(Error::bad_record(reason)).map(|()| true);
         }
-        Next::Lines(bytes) => Text::lossy(bytes),
+        Next::Lines(bytes) => bytes,
     };
     // A line has the same header whether it is read before or after a rotation.
     let log = || Text::from(rotation::log_of(&file.path).to_string_lossy().into_owned());
-    let header = header.map(|name| (name.clone(), log().into()));
-    for line in text.strip_prefix('\u{feff}').filter(|_| position == 0).unwrap_or(&text).lines() {
+    let header = output.header.as_ref().map(|name| (name.clone(), log().into()));
+    let mut rest =
+        bytes.strip_prefix(BYTE_ORDER_MARK).filter(|_| position == 0).unwrap_or(&bytes[..]);
+    while !rest.is_empty() {
         if context.is_full() {
             context.flush().await?;
         }
-        let mut record = Record::new(topic.clone(), text.slice_ref(line));
+        let start = position + (bytes.len() - rest.len()) as u64;
+        let line;
+        (line, rest) = rest.split_at(memchr::memchr(b'\n', rest).map_or(rest.len(), |at| at + 1));
+        let line = line.strip_suffix(b"\r\n").or(line.strip_suffix(b"\n")).unwrap_or(line);
+        let Some(value) = output.value(bytes.slice_ref(line)) else {
+            context.reject(Error::bad_record(format!(
+                "{path}: the line at byte {start} is not UTF-8: to pass its bytes on, use \
+                 StringConverter without transforms"
+            )))?;
+            continue;
+        };
+        let mut record = Record::new(output.topic.clone(), value);
         record.headers.extend(header.clone());
         context.send(record)?;
     }
@@ -187,4 +225,19 @@ fn append(mut file: &File, path: &Path, lines: &[u8]) -> std::io::Result<()> {
         file.write_all(b"\n")?;
     }
     file.write_all(lines).and_then(|()| file.sync_data()).inspect_err(|_| _ = file.set_len(length))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_line_that_is_not_utf8_keeps_its_bytes_or_is_refused() {
+        let line = Bytes::from_static(b"5 \xa3");
+        let value = |converter| {
+            Output::new(&Config::new(&[], [("value.converter", converter)])).value(line.clone())
+        };
+        assert_eq!(value("StringConverter"), Some(Value::Bytes(line.clone()).into()));
+        assert_eq!(value("JsonConverter"), None);
+    }
 }

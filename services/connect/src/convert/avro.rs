@@ -1,13 +1,38 @@
 //! Writes values in Avro's binary encoding.
 
+use ottla_registry::JsonStyle;
+
 use super::avro_schema::has_default;
-use crate::{Error, Result, Schema, Type, Value};
+use crate::data::print::Style;
+use crate::{Error, Result, Schema, Type, Value, View};
+
+/// Encodes a key or value with a schema of the user's. Decimals are passed as numbers, because that
+/// schema may have another scale.
+pub(super) fn encode_as(
+    given: &ottla_registry::Schema,
+    id: i32,
+    view: View<'_>,
+) -> Result<Vec<u8>> {
+    let mut json = Vec::new();
+    Style::READABLE.write(view, &mut json);
+    let json = str::from_utf8(&json).map_err(Error::bad_record)?;
+    given.encode_text(id, json, JsonStyle::Plain, None).map_err(Error::bad_record)
+}
 
 /// Writes a whole key or value.
 pub(super) fn write(schema: &Schema, value: &Value, out: &mut Vec<u8>) -> Result<()> {
     match value {
         // The registry's serializers write bytes at the top level without their length.
-        Value::Bytes(bytes) => out.extend_from_slice(bytes),
+        Value::Bytes(bytes) => {
+            // Some write a decimal with it, so its first byte must not look like that length.
+            if let [first @ 1..0x80, rest @ ..] = &bytes[..]
+                && usize::from(*first) == 2 * rest.len()
+                && schema.decimal_scale().is_some()
+            {
+                out.push(0);
+            }
+            out.extend_from_slice(bytes);
+        }
         value => required(schema, value, out)?,
     }
     Ok(())

@@ -42,7 +42,7 @@ pub(super) fn has_default(schema: &Schema) -> bool {
     }
 }
 
-pub(super) fn to_json(view: View<'_>) -> Json {
+fn to_json(view: View<'_>) -> Json {
     let mut text = Vec::new();
     view.write_json(&mut text);
     serde_json::from_slice(&text).unwrap_or_default()
@@ -133,7 +133,7 @@ impl Writer {
 pub(super) struct Reader(BTreeMap<String, Schema>);
 
 impl Reader {
-    /// `None` for what Connect's schemas cannot express: recursion, and unions of several types.
+    /// `None` for what Connect's schemas cannot express: recursion.
     pub(super) fn read(&mut self, avro: &Json, namespace: &str) -> Option<Schema> {
         match avro {
             Json::String(name) => match name.as_str() {
@@ -145,11 +145,14 @@ impl Reader {
                     named.cloned().or_else(|| Type::primitive(name).map(Schema::new))
                 }
             },
-            Json::Array(union) => match Vec::from_iter(union.iter().filter(|it| *it != "null"))[..]
-            {
-                [only] => Some(self.read(only, namespace)?.with_optional(union.len() > 1)),
-                _ => None,
-            },
+            Json::Array(union) => {
+                let others = union.iter().filter(|it| *it != "null" && it["type"] != "null");
+                // Each branch is read, because later fields may use the types that it defines.
+                match Vec::from_iter(others.map(|it| self.read(it, namespace))).as_mut_slice() {
+                    [only] => Some(only.take()?.with_optional(union.len() > 1)),
+                    _ => Some(Schema::new(Type::Any).optional()),
+                }
+            }
             Json::Object(_) => self.definition(avro, namespace),
             _ => None,
         }
@@ -186,6 +189,7 @@ impl Reader {
     fn field(&mut self, avro: &Json, namespace: &str) -> Option<Field> {
         let schema = self.read(&avro["type"], namespace)?;
         let default = match (&avro["default"], schema.kind()) {
+            (_, Type::Any) => Value::Null,
             (Json::String(text), Type::Bytes) => {
                 Value::Bytes(text.chars().map(|it| it as u8).collect())
             }

@@ -42,6 +42,7 @@ impl Writer {
             }
             Type::Map(..) => json!({"type": "array", "items": {"type": "array"}}),
             Type::Struct(fields) => self.object(fields),
+            Type::Any => json!({}),
         };
         let default = schema.default_value().and_then(|value| {
             let mut text = Vec::new();

@@ -7,8 +7,11 @@ mod avro_schema;
 mod json;
 mod json_schema;
 mod number;
+#[cfg(test)]
+mod property_tests;
 mod protobuf;
 mod protobuf_schema;
+mod reader;
 mod registry;
 
 use std::sync::LazyLock;
@@ -66,6 +69,14 @@ pub(crate) enum Converter {
 pub(crate) fn is_class(class: &str, suffix: &str, name: &str) -> bool {
     let simple = class.rsplit('.').next().unwrap_or(class);
     [class, simple, simple.trim_end_matches(suffix)].contains(&name.trim())
+}
+
+/// Whether a source's value that is bytes reaches its topic as it is.
+pub(crate) fn passes_bytes(config: &Config) -> bool {
+    let name = config.string("value.converter");
+    let kind = CLASSES.into_iter().find(|(class, _)| is_class(class, "Converter", name));
+    config.get("transforms").is_none()
+        && matches!(kind, Some((_, Kind::String | Kind::Bytes | Kind::Binary)))
 }
 
 /// Replaces what Avro and Protobuf do not allow in a name.
@@ -179,7 +190,11 @@ impl Converter {
         let Some(bytes) = bytes else { return Ok(Data::default()) };
         match self {
             Self::Json(json) => json.decode(bytes),
-            Self::String => Ok(Data::optional_string(Text::lossy(bytes.clone()))),
+            Self::String => {
+                Text::from_utf8(bytes.clone()).map(Data::optional_string).map_err(|_| {
+                    Error::bad_record("it is not UTF-8: ByteArrayConverter passes any bytes on")
+                })
+            }
             Self::Bytes | Self::BytesOr(_) => Ok(Data::new(BYTES.clone(), bytes.clone().into())),
             Self::Number(schema) => {
                 Ok(Data::new(schema.clone(), number::read(schema.kind(), bytes)?))
@@ -206,6 +221,13 @@ mod tests {
         assert!(encode(&short, Value::Int(40_000)).is_err());
         assert_eq!(number::read(&Type::Int16, &[0xff, 0xfe]), Ok(Value::Int(-2)));
         assert!(number::read(&Type::Int64, &[0xff, 0xfe]).is_err());
+    }
+
+    #[test]
+    fn a_string_that_is_not_utf8_is_a_bad_record() {
+        let (mut converter, latin) = (Converter::String, Bytes::from_static(b"5 \xa3"));
+        let decoded = futures_util::FutureExt::now_or_never(converter.decode(Some(&latin), &[]));
+        assert_eq!(decoded.unwrap().unwrap_err().kind(), crate::ErrorKind::BadRecord);
     }
 
     #[test]

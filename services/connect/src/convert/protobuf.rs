@@ -3,6 +3,7 @@
 
 use bigdecimal::{BigDecimal, ToPrimitive};
 use prost_reflect::prost::Message;
+use prost_reflect::prost_types::Timestamp;
 use prost_reflect::{
     DynamicMessage, FieldDescriptor, Kind, MessageDescriptor, ReflectMessage, Value as Proto,
 };
@@ -126,7 +127,9 @@ fn to_proto(kind: &Kind, view: View<'_>) -> Result<Proto> {
         (Kind::Int64 | Kind::Sint64 | Kind::Sfixed64, Value::Int(it)) => Some(Proto::I64(*it)),
         (Kind::Uint32 | Kind::Fixed32, Value::Int(it)) => it.to_u32().map(Proto::U32),
         (Kind::Uint64 | Kind::Fixed64, Value::Int(it)) => it.to_u64().map(Proto::U64),
-        (Kind::Float, _) => float().map(|it| Proto::F32(it as f32)),
+        (Kind::Float, _) => float()
+            .filter(|it| (*it as f32).is_finite() == it.is_finite())
+            .map(|it| Proto::F32(it as f32)),
         (Kind::Double, _) => float().map(Proto::F64),
         (Kind::String, Value::String(it)) => Some(Proto::String(it.to_string())),
         (Kind::Bytes, Value::Bytes(it)) => Some(Proto::Bytes(it.clone())),
@@ -157,6 +160,8 @@ pub(super) fn read(message: &DynamicMessage, schema: &Schema) -> Result<Value> {
 
 fn read_logical(message: &DynamicMessage, schema: &Schema) -> Option<Value> {
     let part = |number| message.get_field_by_number(number)?.as_i32().map(i64::from);
+    let whole_ms = |nanos: i64| (nanos % NANOS_PER_MS == 0).then_some(nanos / NANOS_PER_MS);
+    let is_text = *schema.kind() == Type::String;
     Some(Value::Int(match message.descriptor().full_name() {
         DATE => {
             let month = Month::try_from(part(2)?.to_u8()?).ok()?;
@@ -164,10 +169,17 @@ fn read_logical(message: &DynamicMessage, schema: &Schema) -> Option<Value> {
                 Date::from_calendar_date(part(1)?.to_i32()?, month, part(3)?.to_u8()?).ok()?;
             (date.to_julian_day() - EPOCH_DAY).into()
         }
-        TIME => ((part(1)? * 60 + part(2)?) * 60 + part(3)?) * 1000 + part(4)? / NANOS_PER_MS,
+        TIME if is_text => {
+            let [hour, minute, second, nanos] = [part(1)?, part(2)?, part(3)?, part(4)?];
+            return Some(format!("{hour:02}:{minute:02}:{second:02}.{nanos:09}Z").into());
+        }
+        TIME => ((part(1)? * 60 + part(2)?) * 60 + part(3)?) * 1000 + whole_ms(part(4)?)?,
         TIMESTAMP => {
             let seconds = message.get_field_by_number(1)?.as_i64()?;
-            seconds.checked_mul(1000)?.checked_add(part(2)? / NANOS_PER_MS)?
+            if is_text {
+                return Some(Timestamp { seconds, nanos: part(2)?.to_i32()? }.to_string().into());
+            }
+            seconds.checked_mul(1000)?.checked_add(whole_ms(part(2)?)?)?
         }
         _ => {
             let unscaled = Value::Bytes(message.get_field_by_number(1)?.as_bytes()?.clone());

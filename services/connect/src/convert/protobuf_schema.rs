@@ -44,7 +44,7 @@ fn scalar(kind: &Type) -> Option<(&'static str, &'static str)> {
         Type::Float64 => ("double", "google.protobuf.DoubleValue"),
         Type::String => ("string", "google.protobuf.StringValue"),
         Type::Bytes => ("bytes", "google.protobuf.BytesValue"),
-        Type::Array(_) | Type::Map(..) | Type::Struct(_) => return None,
+        Type::Array(_) | Type::Map(..) | Type::Struct(_) | Type::Any => return None,
     })
 }
 
@@ -232,14 +232,22 @@ fn parameters(field: &FieldDescriptor) -> Option<BTreeMap<String, String>> {
         .collect()
 }
 
-/// Reads the messages of one schema. Holds those read so far.
+/// Reads the messages of one schema.
 #[derive(Default)]
-pub(super) struct Reader(BTreeMap<String, Option<Schema>>);
+pub(super) struct Reader {
+    known: BTreeMap<String, Option<Schema>>,
+    /// Whether times are text in ISO 8601, because Connect's types have only milliseconds.
+    has_text_times: bool,
+}
 
 impl Reader {
+    pub(super) fn with_text_times() -> Self {
+        Self { has_text_times: true, ..Self::default() }
+    }
+
     /// `None` for a recursive message, which Connect's schemas cannot express.
     pub(super) fn message(&mut self, message: &MessageDescriptor, depth: usize) -> Option<Schema> {
-        if let Some(known) = self.0.get(message.full_name()) {
+        if let Some(known) = self.known.get(message.full_name()) {
             return known.clone();
         }
         let schema = match (message.full_name(), wrapped_field(message)) {
@@ -247,6 +255,12 @@ impl Reader {
             // Unless the field declares a scale, each value has its own, which only text can keep.
             (DECIMAL, _) => Some(Schema::new(Type::String)),
             (DATE, _) => Some(Schema::date()),
+            (TIME, _) if self.has_text_times => {
+                Some(Schema::new(Type::String).named(Schema::ISO_TIME))
+            }
+            (TIMESTAMP, _) if self.has_text_times => {
+                Some(Schema::new(Type::String).named(Schema::ISO_TIMESTAMP))
+            }
             (TIME, _) => Some(Schema::time()),
             (TIMESTAMP, _) => Some(Schema::timestamp()),
             (_, Some(field)) => self.field(&field, depth + 1),
@@ -258,7 +272,7 @@ impl Reader {
                 fields.collect::<Option<_>>().map(|it| Schema::new(Type::Struct(it)).named(name))
             }
         };
-        self.0.insert(message.full_name().to_owned(), schema.clone());
+        self.known.insert(message.full_name().to_owned(), schema.clone());
         schema
     }
 

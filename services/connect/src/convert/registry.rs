@@ -3,16 +3,15 @@
 use std::sync::{Arc, LazyLock};
 
 use ottla_client::Header;
-use ottla_registry::{
-    Definition, Format, Framed, JsonStyle, Part, Registry, RegistryError, SchemaId,
-};
+use ottla_registry::{Definition, Format, Framed, Part, Registry, RegistryError, SchemaId};
 use ottla_wire::base::HashMap;
-use prost_reflect::{MessageDescriptor, ReflectMessage};
+use prost_reflect::MessageDescriptor;
 
 use super::protobuf_schema::Nullables;
+use super::reader::Reader;
 use super::{avro, avro_schema, json_schema, protobuf, protobuf_schema};
+use crate::data::SchemaCache;
 use crate::data::print::Style;
-use crate::data::{SchemaCache, parse};
 use crate::{Config, Data, Error, Problem, Result, Schema, Setting, Text, Type, Value};
 
 const BY_TOPIC: &str = "io.confluent.kafka.serializers.subject.TopicNameStrategy";
@@ -118,15 +117,6 @@ enum Encoding {
     GivenAvro(Registered),
     Protobuf(MessageDescriptor),
     Json { validator: Option<Registered> },
-}
-
-/// How the records of one schema are read.
-struct Reader {
-    registered: Registered,
-    /// For Avro and JSON Schema, if Connect's schemas can express it.
-    schema: Option<Schema>,
-    /// A Protobuf schema has several types of record.
-    messages: protobuf_schema::Reader,
 }
 
 pub(crate) struct RegistryConverter {
@@ -299,9 +289,7 @@ impl RegistryConverter {
         match encoding {
             Encoding::DerivedAvro => avro::write(schema_of(data), &data.value, out),
             Encoding::GivenAvro(given) => {
-                let bytes =
-                    given.encode(*id, &avro_schema::to_json(data.view()), JsonStyle::Raw, None);
-                bytes.map(|bytes| *out = bytes).map_err(Error::bad_record)
+                avro::encode_as(given, *id, data.view()).map(|it| *out = it)
             }
             Encoding::Protobuf(kind) => protobuf::write(kind, data.view(), out),
             Encoding::Json { validator } => {
@@ -323,19 +311,14 @@ impl RegistryConverter {
             let text = format!("schema registry: schema {id} needs Read on one of its subjects");
             return Err(Error::fatal(text));
         }
-        let registered = found.map_err(of_registry)?;
-        let schema = match (self.format, registered.format()) {
-            (Format::Json, Format::Json) => json_schema::read(&registered.definition().text),
-            _ => registered.avro_json().and_then(|it| avro_schema::Reader::default().read(&it, "")),
-        };
+        let reader = Reader::new(self.format, found.map_err(of_registry)?);
         if self.readers.len() == MAX_READERS {
             self.readers.clear();
         }
-        self.readers.insert(id, Reader { registered, schema, messages: Default::default() });
+        self.readers.insert(id, reader);
         Ok(())
     }
 
-    /// What Connect's schemas cannot express is read as plain JSON.
     pub(super) async fn decode(&mut self, bytes: &[u8], headers: &[Header]) -> Result<Data> {
         let header = headers.iter().rfind(|it| it.key == self.part.header());
         let framed = Framed::parse(bytes, header.and_then(|it| it.value.as_deref()));
@@ -344,19 +327,7 @@ impl RegistryConverter {
         if !self.readers.contains_key(&framed.id) {
             Box::pin(self.add_reader(framed.id)).await?;
         }
-        let Reader { registered, schema, messages } =
-            self.readers.get_mut(&framed.id).expect("the reader was added");
-        if self.format == Format::Protobuf {
-            let message = registered.protobuf_message(&framed).map_err(Error::bad_record)?;
-            if let Some(schema) = messages.message(&message.descriptor(), 0) {
-                return protobuf::read(&message, &schema).map(|value| Data::new(schema, value));
-            }
-        } else if self.settings.validates_json {
-            registered.validate(&framed).map_err(Error::bad_record)?;
-        }
-        let style = if schema.is_some() { JsonStyle::Raw } else { JsonStyle::Plain };
-        let json = registered.decode(&framed, style).map_err(Error::bad_record)?;
-        let value = parse::value(&json.into(), schema.as_ref()).map_err(Error::bad_record)?;
-        Ok(Data { schema: schema.clone(), value })
+        let reader = self.readers.get_mut(&framed.id).expect("the reader was added");
+        reader.read(&framed, self.settings.validates_json)
     }
 }

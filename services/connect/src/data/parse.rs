@@ -13,9 +13,27 @@ type Parsed<T> = Result<T, String>;
 
 /// Parses a whole document.
 pub(crate) fn value(text: &Text, schema: Option<&Schema>) -> Parsed<Value> {
-    let mut parser = Parser { text, rest: text.as_bytes(), depth: 0 };
-    let value = parser.value(schema)?;
-    if parser.peek().is_some() { Err(parser.expected("the end")) } else { Ok(value) }
+    Parser { text, rest: text.as_bytes(), depth: 0, is_exact: false }.document(schema)
+}
+
+/// Like [`value`], but `None` if `schema` lacks one of the fields or would round a number.
+pub(crate) fn exact_value(text: &Text, schema: &Schema) -> Parsed<Option<Value>> {
+    let mut parser = Parser { text, rest: text.as_bytes(), depth: 0, is_exact: true };
+    parser.document(Some(schema)).map(|it| parser.is_exact.then_some(it))
+}
+
+/// Whether `number` is printed with the value of the `digits` that it was parsed from.
+fn keeps_digits(digits: &str, number: f64) -> bool {
+    /// Comparing longer numbers takes quadratic time.
+    const MAX_COMPARED_BYTES: usize = 400;
+    if digits.len() <= f64::DIGITS as usize && number.is_normal() {
+        return true;
+    }
+    let (printed, exact) = (number.to_string(), |it: &str| it.parse::<BigDecimal>().ok());
+    printed == digits
+        || digits.len() <= MAX_COMPARED_BYTES
+            && number.is_finite()
+            && exact(digits) == exact(&printed)
 }
 
 /// Gives a value without a schema the types of `schema`.
@@ -62,9 +80,16 @@ struct Parser<'a> {
     text: &'a Text,
     rest: &'a [u8],
     depth: usize,
+    /// Whether the caller asks if anything is dropped or rounded, and nothing has been so far.
+    is_exact: bool,
 }
 
 impl<'a> Parser<'a> {
+    fn document(&mut self, schema: Option<&Schema>) -> Parsed<Value> {
+        let value = self.value(schema)?;
+        if self.peek().is_some() { Err(self.expected("the end")) } else { Ok(value) }
+    }
+
     fn position(&self) -> usize {
         self.text.len() - self.rest.len()
     }
@@ -107,6 +132,7 @@ impl<'a> Parser<'a> {
     }
 
     fn value(&mut self, schema: Option<&Schema>) -> Parsed<Value> {
+        let schema = schema.filter(|it| it.is_typed());
         let kind = schema.map(Schema::kind);
         Ok(match (self.peek().unwrap_or(0), kind) {
             (b'n', _) if self.eat(b"null") => Value::Null,
@@ -194,6 +220,7 @@ impl<'a> Parser<'a> {
                 index = fields.iter().position(|it| it.name == key).unwrap_or(usize::MAX);
             }
             let Some(Field { name, schema }) = fields.get(index) else {
+                parser.is_exact = false;
                 return parser.value(None).map(drop);
             };
             let value = parser.value(Some(schema)).map_err(|it| format!("field {name}: {it}"))?;
@@ -258,11 +285,16 @@ impl<'a> Parser<'a> {
             Type::Int16 => Value::Int(digits.parse::<i16>().ok()?.into()),
             Type::Int32 => Value::Int(digits.parse::<i32>().ok()?.into()),
             Type::Int64 => Value::Int(digits.parse().ok()?),
-            Type::Float32 | Type::Float64 => Value::Float(digits.parse().ok()?),
+            Type::Float32 | Type::Float64 => {
+                let number = digits.parse().ok()?;
+                self.is_exact = self.is_exact && keeps_digits(digits, number);
+                Value::Float(number)
+            }
             _ => {
                 let (scale, number) = (schema.decimal_scale()?, digits.parse::<BigDecimal>().ok()?);
                 // Rescaling 1e999999999 would exhaust the memory.
                 i16::try_from(number.fractional_digit_count()).ok()?;
+                self.is_exact = self.is_exact && number.with_scale(scale) == number;
                 Value::decimal(&number, scale)
             }
         })

@@ -34,6 +34,8 @@ pub enum Type {
     Map(Schema, Schema),
     /// [`Value::Struct`].
     Struct(Vec<Field>),
+    /// Plain JSON, such as a union of several types. A [`View`](super::View) of it has no schema.
+    Any,
 }
 
 impl Type {
@@ -52,6 +54,7 @@ impl Type {
             Self::Array(_) => "array",
             Self::Map(..) => "map",
             Self::Struct(_) => "struct",
+            Self::Any => "any",
         }
     }
 
@@ -110,6 +113,10 @@ impl Schema {
     pub const TIME: &str = "org.apache.kafka.connect.data.Time";
     /// The name of [`Self::timestamp`].
     pub const TIMESTAMP: &str = "org.apache.kafka.connect.data.Timestamp";
+    /// The name of a timestamp in ISO 8601.
+    pub(crate) const ISO_TIMESTAMP: &str = "io.debezium.time.IsoTimestamp";
+    /// The name of a time of day in ISO 8601.
+    pub(crate) const ISO_TIME: &str = "io.debezium.time.IsoTime";
 
     /// A schema whose values are never null.
     #[must_use]
@@ -210,6 +217,12 @@ impl Schema {
     #[must_use]
     pub fn kind(&self) -> &Type {
         &self.0.definition.kind
+    }
+
+    /// Whether it says anything about its values.
+    #[inline]
+    pub(crate) fn is_typed(&self) -> bool {
+        !matches!(self.kind(), Type::Any)
     }
 
     /// Whether values may be null.

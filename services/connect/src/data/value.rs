@@ -156,9 +156,10 @@ pub struct View<'a> {
 
 impl<'a> View<'a> {
     /// Pairs a value with its schema.
+    #[inline]
     #[must_use]
     pub fn new(schema: Option<&'a Schema>, value: &'a Value) -> Self {
-        Self { schema, value }
+        Self { schema: schema.filter(|it| it.is_typed()), value }
     }
 
     /// The fields of a struct, or the entries of a map whose keys are strings.

@@ -49,6 +49,12 @@ impl Flatten {
                 fields.iter().map(null).collect()
             }
             (Some(Type::Struct(_)), _) | (None, Value::Map(_)) => self.splitter.split(&mut data)?,
+            (Some(Type::Any), Value::Map(_)) => {
+                let children = self.splitter.split(&mut data)?.into_iter();
+                children
+                    .map(|(name, it)| (name, Data { schema: data.schema.clone(), ..it }))
+                    .collect()
+            }
             _ => {
                 if let Some(schema) = data.schema.as_mut().filter(|_| in_optional) {
                     *schema = self.optional.derive(schema, |it| it.clone().optional());

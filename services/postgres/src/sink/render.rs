@@ -40,6 +40,7 @@ pub(super) enum Family {
     Interval,
     Integer,
     Real,
+    Double,
     Numeric,
     Bytes,
     Bits,
@@ -59,6 +60,7 @@ impl Family {
             "interval" => Self::Interval,
             "int2" | "int4" | "int8" => Self::Integer,
             "float4" => Self::Real,
+            "float8" => Self::Double,
             "numeric" => Self::Numeric,
             "bytea" => Self::Bytes,
             "bit" | "varbit" => Self::Bits,
@@ -158,6 +160,15 @@ impl Target {
             }
             (Value::String(text), _) => self.string(text, view.schema, encoding, out)?,
             (Value::Int(number), _) => self.integer(*number, logical(view.schema), encoding, out),
+            // A number of an Avro union may name its width, which the column has no use for.
+            (
+                Value::Map(entries),
+                Family::Integer | Family::Real | Family::Double | Family::Numeric,
+            ) if let [(width, number)] = entries.as_slice()
+                && matches!(width.as_str(), Some("int" | "long" | "float" | "double")) =>
+            {
+                return self.render(View::new(None, number), encoding, out);
+            }
             (Value::Bool(flag), Family::Bits | Family::Integer) => {
                 out.push(if *flag { '1' } else { '0' })
             }
@@ -445,6 +456,8 @@ mod tests {
             ("timestamp", Value::Int(i64::MIN), "-infinity"),
             ("date", "-0043-03-15Z".into(), "0044-03-15Z BC"),
             ("bytea", "AP8Q".into(), "\\x00ff10"),
+            ("float8", Value::Map(vec![("long".into(), Value::Int(5))]), "5"),
+            ("jsonb", Value::Map(vec![("long".into(), Value::Int(5))]), r#"{"long":5}"#),
             ("jsonb", "12".into(), "\"12\""),
             ("jsonb", "{\"a\":1}".into(), "{\"a\":1}"),
             ("text[]", Value::Array(vec!["a\"".into(), Value::Null]), r#"{"a\"",NULL}"#),
