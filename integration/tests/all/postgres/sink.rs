@@ -187,10 +187,11 @@ fn change_events_in_avro_keep_a_copy_equal() {
 
 #[test]
 #[ignore = "gate"]
-fn an_unused_key_is_ignored_and_a_time_in_the_wrong_unit_is_reported() {
+fn an_unused_key_is_ignored_and_a_time_in_an_unlikely_unit_is_refused_unless_stated() {
     let rig = Rig::start();
     rig.db.sql("CREATE TABLE guessed (id int PRIMARY KEY, at timestamptz)");
     rig.db.sql("CREATE TABLE told (LIKE guessed INCLUDING ALL)");
+    rig.db.sql("CREATE TABLE insisted (LIKE guessed)");
     rig.produce("t", "table 4|{\"id\": 1, \"at\": 1798911471}\n");
     let to = |table| json!({"topics": "t", "table.name.format": table});
     let told = json!({
@@ -198,17 +199,24 @@ fn an_unused_key_is_ignored_and_a_time_in_the_wrong_unit_is_reported() {
         "transforms": "k", "transforms.k.type": "ValueToKey", "transforms.k.fields": "id",
     });
     rig.rest.create("guessed", &sink(&rig.db, &to("guessed")));
+    let millis = json!({"time.precision.mode": "connect"});
+    rig.rest.create("insisted", &sink(&rig.db, &with(to("insisted"), &millis)));
     rig.rest.create("told", &sink(&rig.db, &with(to("told"), &told)));
     let by_key = json!({"pk.mode": "record_key", "pk.fields": "id"});
     rig.rest.create("keyed", &sink(&rig.db, &with(to("told"), &by_key)));
     rig.db.wait_for("SELECT extract(epoch FROM at)::float8 FROM told", "1798911471");
     let warning = |name| rig.rest.task(name)["warning"].to_string();
-    eventually(|| warning("guessed").contains("1970-01-21"));
-    assert!(warning("guessed").contains("time.precision.mode"), "{}", warning("guessed"));
+    let refusal = rig.rest.wait_for("guessed", "FAILED").to_string();
+    assert!(refusal.contains("1970-01-21") && refusal.contains("time.precision.mode"), "{refusal}");
+    rig.db.wait_for("SELECT count(*) FROM guessed", "0");
+    eventually(|| warning("insisted").contains("1970-01-21"));
     assert_eq!(warning("told"), "null");
     assert!(rig.rest.wait_for("keyed", "FAILED").to_string().contains("key.converter"));
 
     rig.produce("t", "table 4|{\"id\": 1, \"at\": 1798911471.25}\n");
     rig.db.wait_for("SELECT extract(epoch FROM at)::float8 FROM told", "1798911471.25");
-    assert!(rig.rest.wait_for("guessed", "FAILED").to_string().contains("unit of the times"));
+    rig.produce("fractions", "table 4|{\"id\": 1, \"at\": 1798911471.25}\n");
+    let fractions = with(to("guessed"), &json!({"topics": "fractions"}));
+    rig.rest.create("fractions", &sink(&rig.db, &fractions));
+    assert!(rig.rest.wait_for("fractions", "FAILED").to_string().contains("unit of the times"));
 }

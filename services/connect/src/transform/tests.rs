@@ -4,6 +4,7 @@ use ottla_registry::Part;
 use serde_json::{Value as Json, json};
 
 use super::*;
+use crate::Value;
 use crate::convert::Converter;
 use crate::data::parse;
 
@@ -76,6 +77,25 @@ fn times_are_converted() {
     check(&nginx, "{'t':'[01/Jan/1970:00:00:01 -0130]'}", "db.t null {'t':5401}");
     let dates = results(&to("Date;field=t"), "{'t':-1}");
     assert_eq!(dates, ["db.t null {'t':'1969-12-31'}", "db.t null {'t':-1}"]);
+}
+
+#[test]
+fn a_number_in_an_unlikely_unit_needs_a_stated_one() {
+    let convert = |more: &str, data: Data| {
+        let settings = format!("TimestampConverter$Value;target.type=Timestamp{more}");
+        let mut record = Record::new("t", data);
+        chain(&settings).unwrap().apply(&mut record, None).map(|_| record.value.value)
+    };
+    let seconds = 1_798_911_471_i64;
+    for number in [seconds, seconds * 1_000_000] {
+        let error = convert("", Value::Int(number).into()).unwrap_err();
+        assert!(error.to_string().contains("unix.precision"), "{error}");
+    }
+    let stated = convert(";unix.precision=milliseconds", Value::Int(seconds).into());
+    assert_eq!(stated, Ok(Value::Int(seconds)));
+    let micros = crate::Schema::new(crate::Type::Int64).named("io.debezium.time.MicroTimestamp");
+    let typed = convert("", Data::new(micros, Value::Int(seconds * 1_000_000)));
+    assert_eq!(typed, Ok(Value::Int(seconds * 1000)));
 }
 
 #[test]

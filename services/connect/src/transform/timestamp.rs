@@ -3,18 +3,23 @@
 use std::cell::Cell;
 use std::ops::Range;
 
+use ottla_config::spelling::date_ms;
 use time::format_description::{OwnedFormatItem, parse_owned};
 use time::parsing::Parsed;
 use time::{Date, Month, OffsetDateTime, Time, UtcOffset};
 
 use super::reshape::Reshaper;
 use super::{Built, checked, part_of};
-use crate::{Config, Data, Error, Problem, Result, Schema, Setting, Type, Value, View};
+use crate::{
+    Config, Data, Error, FieldEncoding, Problem, Result, Schema, Setting, Type, Value, View,
+};
 
 const DAY_MS: i64 = 86_400_000;
 const NANOS_PER_MS: i128 = 1_000_000;
 /// The years 1973 to 2286 in Unix seconds. As milliseconds, they end in April 1970.
 const SECONDS: Range<i64> = 100_000_000..10_000_000_000;
+/// The year 10000 in milliseconds.
+const MAX_MS: i64 = 253_402_300_800_000;
 
 pub(super) struct DateFormat(OwnedFormatItem);
 
@@ -121,36 +126,58 @@ struct Conversion {
     /// The required and the optional schema of the result.
     schemas: [Schema; 2],
     format: Option<DateFormat>,
-    /// The unit of a Unix time, in nanoseconds.
-    unit: i128,
+    /// The unit of a Unix time in nanoseconds, if `unix.precision` is set.
+    unit: Option<i128>,
     has_warned: Cell<bool>,
 }
 
 impl Conversion {
-    fn milliseconds(&self, data: &Data) -> Option<i64> {
-        match (&data.value, data.schema.as_ref().and_then(Schema::name)) {
-            (Value::String(text), _) => self.format.as_ref()?.parse(text),
+    /// `None` for a value that is no time.
+    fn milliseconds(&self, data: &Data) -> Result<Option<i64>> {
+        let by_format = |text: &str| self.format.as_ref()?.parse(text);
+        Ok(match (&data.value, data.schema.as_ref().and_then(Schema::name)) {
+            (Value::String(text), Some(Schema::ISO_TIMESTAMP)) => date_ms(text),
+            (Value::String(text), Some(Schema::ISO_TIME)) => date_ms(&format!("1970-01-01T{text}")),
+            (Value::String(text), _) => by_format(text),
             (Value::Int(days), Some(Schema::DATE | "io.debezium.time.Date")) => {
                 days.checked_mul(DAY_MS)
             }
             (Value::Int(ms), Some(Schema::TIME | Schema::TIMESTAMP)) => Some(*ms),
-            (Value::Int(number), _) => self.unix_milliseconds(*number),
+            (Value::Int(number), _) => {
+                return self.unix_milliseconds(*number, data.schema.as_ref());
+            }
             _ => None,
-        }
+        })
     }
 
-    /// Logs the first number that was probably meant in a coarser unit.
-    fn unix_milliseconds(&self, number: i64) -> Option<i64> {
-        let ms: i64 = (i128::from(number) * self.unit / NANOS_PER_MS).try_into().ok()?;
-        // Whole days are more likely dates of 1970.
-        if SECONDS.contains(&ms) && ms % DAY_MS != 0 && !self.has_warned.replace(true) {
+    /// A number that was probably meant in another unit is refused. If the setting or the schema
+    /// states the unit, the first one is only logged.
+    fn unix_milliseconds(&self, number: i64, schema: Option<&Schema>) -> Result<Option<i64>> {
+        let stated = self.unit.or_else(|| match FieldEncoding::of(schema?) {
+            FieldEncoding::Millis => Some(NANOS_PER_MS),
+            FieldEncoding::Micros => Some(1000),
+            FieldEncoding::Nanos => Some(1),
+            _ => None,
+        });
+        let nanos = i128::from(number) * stated.unwrap_or(NANOS_PER_MS);
+        let Ok(ms) = i64::try_from(nanos / NANOS_PER_MS) else { return Ok(None) };
+        // Whole days are more likely dates of 1970, and the largest number stands for "never".
+        let is_early = SECONDS.contains(&ms) && ms % DAY_MS != 0;
+        if stated.is_none() && (is_early || (MAX_MS..i64::MAX).contains(&ms)) {
+            let when = if is_early { "in early 1970" } else { "after the year 9999" };
+            return Err(Error::bad_record(format!(
+                "{number} in milliseconds is a time {when}: set the unix.precision of \
+                 TimestampConverter to the unit of the numbers"
+            )));
+        }
+        if is_early && !self.has_warned.replace(true) {
             tracing::warn!(
                 number,
                 "TimestampConverter reads a time of early 1970: if that is wrong, set its \
                  unix.precision to the unit of the numbers"
             );
         }
-        Some(ms)
+        Ok(Some(ms))
     }
 
     fn apply(&self, data: &mut Data) -> Result<()> {
@@ -158,14 +185,14 @@ impl Conversion {
             &self.schemas[usize::from(data.schema.as_ref().is_none_or(Schema::is_optional))];
         if !data.value.is_null() {
             let invalid = || Error::bad_record("the value is no time in the configured format");
-            let ms = self.milliseconds(data).ok_or_else(invalid)?;
+            let ms = self.milliseconds(data)?.ok_or_else(invalid)?;
             data.value = match (schema.name(), schema.kind(), &self.format) {
                 (Some(Schema::DATE), ..) => ms.div_euclid(DAY_MS).into(),
                 (Some(Schema::TIME), ..) => ms.rem_euclid(DAY_MS).into(),
                 (Some(_), ..) => ms.into(),
                 (None, Type::String, Some(format)) => format.print(ms)?.into(),
                 _ => {
-                    let time = i128::from(ms) * NANOS_PER_MS / self.unit;
+                    let time = i128::from(ms) * NANOS_PER_MS / self.unit.unwrap_or(NANOS_PER_MS);
                     Value::Int(time.try_into().map_err(|_| invalid())?)
                 }
             };
@@ -186,12 +213,12 @@ fn conversions(config: &Config) -> Result<(Conversion, Option<Conversion>), Prob
         _ if config.get("format").is_some() => (Schema::new(Type::String), None),
         _ => return Err(config.problem("format", "a value is required, such as yyyy-MM-dd")),
     };
-    let unit = match config.string("unix.precision") {
+    let unit = config.get("unix.precision").map(|unit| match unit {
         "seconds" => 1000 * NANOS_PER_MS,
         "microseconds" => 1000,
         "nanoseconds" => 1,
         _ => NANOS_PER_MS,
-    };
+    });
     let to = |schema: Schema, config: &Config| {
         let format = config.get("format").map(|_| DateFormat::new(config, "format")).transpose();
         format.map(|format| Conversion {

@@ -269,29 +269,41 @@ impl Fields {
         Ok(encoding)
     }
 
-    /// Notes a time that an application has probably meant in another unit than `unit`.
-    /// `text` is what the column gets.
+    /// Refuses a time that an application has probably meant in another unit than `unit`. If the
+    /// unit was stated, it is only noted. `text` is what the column gets.
     pub(super) fn review(
         &mut self,
+        modes: &Modes,
+        change: &Change<'_>,
         cell: &Cell<'_>,
         target: Target,
         unit: FieldEncoding,
         text: &str,
-    ) {
-        if !matches!(target.family, Family::Date | Family::Timestamp)
-            || self.doubts.len() >= MAX_DOUBTS
-            || self.doubts.contains_key(cell.name)
-        {
-            return;
+    ) -> Result<()> {
+        if !matches!(target.family, Family::Date | Family::Timestamp) {
+            return Ok(());
         }
         let value = encoded(target, cell.view).unwrap_or(cell.view.value);
         let is_text = matches!(value, Value::String(_)) && unit == Plain;
         // No setting of the sink changes text, or the unit of a logical type.
-        let doubt = match is_text || !logical(cell.view.schema).is_empty() {
+        let has_own_unit = is_text || !logical(cell.view.schema).is_empty();
+        let doubt = match has_own_unit {
             true => units::doubt_of_text(text),
             false => units::doubt(target.family, value, unit),
         };
-        self.doubts.extend(doubt.map(|it| (cell.name.to_owned(), it)));
+        let Some(doubt) = doubt else { return Ok(()) };
+        let declared = self.declared(modes, change.record, cell.name, target);
+        // Dates count days in every mode, but only Debezium's modes say that the producer knows.
+        let is_declared = declared.is_some_and(|it| target.family != Family::Date || it == Millis);
+        if !has_own_unit && !is_declared && !modes.is_adaptive {
+            return Err(Error::bad_record(format!(
+                "{doubt}; if they are right, set time.precision.mode=connect"
+            )));
+        }
+        if self.doubts.len() < MAX_DOUBTS {
+            self.doubts.entry(cell.name.to_owned()).or_insert(doubt);
+        }
+        Ok(())
     }
 
     fn declared(

@@ -65,7 +65,7 @@ pub(super) fn doubt(family: Family, value: &Value, unit: FieldEncoding) -> Optio
     };
     let (day, advice) = match family {
         Family::Date if number >= FIRST_UNLIKELY_DAY && number != i64::from(i32::MAX) => (
-            Some(number).filter(|day| *day != LAST_DAY)?,
+            number,
             "numbers count days since 1970, so send text such as 2027-01-31, or convert the field \
              with TimestampConverter and its unix.precision",
         ),
@@ -83,7 +83,9 @@ pub(super) fn doubt(family: Family, value: &Value, unit: FieldEncoding) -> Optio
     };
     let mut date = String::new();
     push_date(&mut date, day.min(i32::MAX.into()));
-    Some(format!("{number} was stored as {date}; if such times are wrong, {advice}"))
+    // The end of a distant year often stands for "never".
+    let is_never = family == Family::Date && day <= LAST_DAY && date.ends_with("-12-31");
+    (!is_never).then(|| format!("{number} means {date}; if such times are wrong, {advice}"))
 }
 
 /// Like [`doubt`], for the text of a timestamp whose unit was applied before it reached the sink.
@@ -125,6 +127,7 @@ mod tests {
             (Family::Date, NOW, Plain, true),
             (Family::Date, NOW / 86_400, Plain, false),
             (Family::Date, LAST_DAY, Plain, false),
+            (Family::Date, 47_481, Plain, false),
             (Family::Integer, NOW, Plain, false),
         ] {
             assert_eq!(doubt(family, &Value::Int(number), unit).is_some(), is_doubted, "{number}");

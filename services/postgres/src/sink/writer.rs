@@ -250,7 +250,10 @@ impl Writer {
                 column.target.render(cell.view, encoding, line).map_err(locate)?;
                 // A captured time is what its database held.
                 if !is_event {
-                    fields.review(cell, column.target, encoding.field, &line[start..]);
+                    let (target, text) = (column.target, &line[start..]);
+                    fields
+                        .review(&settings.modes, change, cell, target, encoding.field, text)
+                        .map_err(locate)?;
                 }
             }
             escape(line, start);
