@@ -18,6 +18,7 @@ pub mod fault;
 mod key_order;
 pub mod layout;
 pub mod origin;
+pub mod partitioners;
 pub mod placement;
 pub mod plan;
 pub mod query;

@@ -6,23 +6,14 @@
 //! An outlier, which does not follow the partitioner of the other keys, is compared with all state.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::hash::BuildHasher;
 
-use foldhash::quality::FixedState;
 use ottla_wire::record::RecordCursor;
 
+use crate::partitioners::{
+    ALL, DistinctKeys, JAVA, Partitioner, Partitioners, Recognition, key_hash, known,
+};
 use crate::plan::Plan;
 
-/// Maps a key and a partition count to a partition.
-pub type Partitioner = fn(&[u8], i32) -> i32;
-
-/// A set of indexes into `Monitor::partitioners`.
-type Partitioners = u8;
-const JAVA: Partitioners = 0b001;
-const ALL: Partitioners = 0b111;
-
-/// This many different keys do not follow a partitioner by chance.
-const CONCLUSIVE: u32 = 32;
 /// The size of the cache of keys, at 8 bytes each. It must exceed any partition count.
 pub const CACHED_KEYS: usize = 1 << 18;
 /// The cache entries that a key may take. This many rarely run out before the cache is half full.
@@ -31,17 +22,6 @@ const PROBES: usize = 32;
 const MAX_OUTLIERS: usize = 16;
 /// The offsets per partition that show which partitioner a topic has.
 const SMALL_SAMPLE: i64 = 200;
-
-/// The default of librdkafka.
-fn crc32(key: &[u8], partitions: i32) -> i32 {
-    (crc_fast::crc32_iso_hdlc(key) % partitions.cast_unsigned()).cast_signed()
-}
-
-/// The default of Sarama.
-fn fnv1a(key: &[u8], partitions: i32) -> i32 {
-    let add = |hash: u32, byte: &u8| (hash ^ u32::from(*byte)).wrapping_mul(0x0100_0193);
-    (key.iter().fold(0x811c_9dc5, add).cast_signed() % partitions).abs()
-}
 
 /// Topics that must have each key in the same partition (Kafka Streams' co-partition group).
 #[derive(Clone, Debug, Default)]
@@ -102,29 +82,13 @@ fn sources_before(plan: &Plan, node: usize) -> BTreeSet<usize> {
     (0..plan.sources.len()).filter(|it| reached.contains(&plan.sources[*it].node)).collect()
 }
 
-/// A lower bound of the number of different keys.
-#[derive(Clone, Copy, Default)]
-struct DistinctKeys(u64);
-
-impl DistinctKeys {
-    /// Adds the hash of a key, and returns whether the number is conclusive.
-    fn add(&mut self, hash: u64) -> bool {
-        self.0 |= 1 << (hash >> 58);
-        self.0.count_ones() >= CONCLUSIVE
-    }
-}
-
 /// What the keys of an input or a changelog have shown.
 struct Evidence {
     topic: String,
     is_input: bool,
     /// Whether a join keeps its records. The instance with the other side may never see an outlier.
     is_joined: bool,
-    /// The partitioners that all keys have followed.
-    followed: Partitioners,
-    /// Those that a conclusive number of keys followed, even if later keys did not.
-    established: Partitioners,
-    keys: DistinctKeys,
+    keys: Recognition,
 }
 
 /// Why the keys of a group are not, or may not be, where their state is.
@@ -184,12 +148,10 @@ impl Monitor {
             is_joined: group.joined.iter().any(|it| plan.sources[*it].topic == topic),
             topic,
             is_input,
-            followed: ALL,
-            established: 0,
-            keys: DistinctKeys(0),
+            keys: Recognition::new(partitions, java),
         });
         Self {
-            partitioners: [java, crc32, fnv1a],
+            partitioners: known(java),
             partitions,
             is_join: !group.joined.is_empty() && group.sources.len() > 1,
             repartition: internal.first().map(|source| source.topic.clone()),
@@ -231,23 +193,12 @@ impl Monitor {
         }
     }
 
-    /// Returns the key's hash. An empty key is ignored, because librdkafka takes it for none.
+    /// Returns the key's hash, unless the key is ignored.
     #[inline]
     fn note(&mut self, topic: usize, partition: i32, key: &[u8]) -> Option<u64> {
-        if key.is_empty() {
-            return None;
-        }
-        let hash = FixedState::default().hash_one(key);
-        let evidence = &mut self.topics[topic];
-        for (index, place) in self.partitioners.iter().enumerate() {
-            if evidence.followed & (1 << index) != 0 && place(key, self.partitions) != partition {
-                evidence.followed &= !(1 << index);
-            }
-        }
-        if evidence.followed != 0 && evidence.keys.add(hash) {
-            evidence.established = evidence.followed;
-        }
-        self.common &= evidence.followed;
+        let keys = &mut self.topics[topic].keys;
+        let hash = keys.note(partition, key)?;
+        self.common &= keys.followed;
         if self.common == 0 {
             self.remember(topic, partition, hash);
             if self.outliers.len() <= MAX_OUTLIERS
@@ -293,13 +244,13 @@ impl Monitor {
     /// Whether a sample must have this key, however large the state is.
     #[must_use]
     pub fn is_outlier(&self, key: &[u8]) -> bool {
-        self.outliers.contains_key(&FixedState::default().hash_one(key))
+        self.outliers.contains_key(&key_hash(key))
     }
 
     /// Whether a changelog has keys that no single known partitioner has placed.
     #[must_use]
     pub fn has_irregular_state(&self) -> bool {
-        self.topics.iter().any(|it| !it.is_input && it.followed == 0)
+        self.topics.iter().any(|it| !it.is_input && it.keys.followed == 0)
     }
 
     /// Whether to sample the topics, which shows the keys of earlier runs and of other instances.
@@ -335,7 +286,7 @@ impl Monitor {
     #[must_use]
     pub fn finding(&self) -> Option<Finding> {
         if let Some(internal) = &self.repartition {
-            let topic = &self.topics.iter().find(|it| it.followed & JAVA == 0)?.topic;
+            let topic = &self.topics.iter().find(|it| it.keys.followed & JAVA == 0)?.topic;
             return Some(Finding::Conflict(format!(
                 "the keys of {topic} are not placed by Java's partitioner, unlike those of \
                  {internal}"
@@ -346,8 +297,9 @@ impl Monitor {
         }
         let has_many_outliers = self.outliers.len() > MAX_OUTLIERS;
         let mut doubt = None;
-        for known in self.topics.iter().filter(|it| it.established != 0) {
-            let others = self.topics.iter().filter(|it| it.followed & known.established == 0);
+        for known in self.topics.iter().filter(|it| it.keys.established != 0) {
+            let others =
+                self.topics.iter().filter(|it| it.keys.followed & known.keys.established == 0);
             let others = others.filter(|it| it.is_input || has_many_outliers);
             let Some(input) = others.max_by_key(|it| (it.is_joined, it.is_input)) else {
                 continue;
@@ -356,7 +308,7 @@ impl Monitor {
                 "a key of {} does not follow the partitioner of {}",
                 input.topic, known.topic
             );
-            if self.is_join && known.followed != 0 && (input.is_joined || has_many_outliers) {
+            if self.is_join && known.keys.followed != 0 && (input.is_joined || has_many_outliers) {
                 return Some(Finding::Conflict(reason));
             }
             if has_many_outliers && self.has_overflowed {
@@ -376,12 +328,11 @@ impl Monitor {
     /// The partition of a key; `None` if the partitioner is unknown and the key is not cached.
     #[must_use]
     pub fn partition_of(&self, key: &[u8]) -> Option<i32> {
-        self.cached_partition(FixedState::default().hash_one(key))
-            .or_else(|| self.expected_partition(key))
+        self.cached_partition(key_hash(key)).or_else(|| self.expected_partition(key))
     }
 
     fn expected_partition(&self, key: &[u8]) -> Option<i32> {
-        let established = self.topics.iter().map(|it| it.established);
+        let established = self.topics.iter().map(|it| it.keys.established);
         let known = [self.common].into_iter().chain(established).find(|it| *it != 0)?;
         Some(self.partitioners[known.trailing_zeros() as usize](key, self.partitions))
     }

@@ -1,9 +1,13 @@
 //! Which placements of keys are accepted, and which are found out.
 
+use std::hash::BuildHasher;
 use std::ops::Range;
+
+use foldhash::quality::FixedState;
 
 use super::*;
 use crate::dsl::{Graph, Stream};
+use crate::partitioners::{crc32, fnv1a};
 
 /// Stands in for murmur2, which is in the client.
 fn java(key: &[u8], partitions: i32) -> i32 {
