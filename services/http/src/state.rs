@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use ottla_client::machine::fetcher::DecompressionLimits;
 use ottla_client::{Client, ClientConfig};
+use ottla_inspect::records::SampleCache;
 use ottla_runtime::fit_memory_limit;
 use ottla_wire::base::HashMap;
 use parking_lot::Mutex;
@@ -102,6 +103,7 @@ pub(crate) struct State {
     pub(crate) memory: Limit,
     pub(crate) decompression: Arc<DecompressionLimits>,
     pub(crate) unsent: Unsent,
+    pub(crate) key_samples: SampleCache,
     pub(crate) searches: Limit,
     pub(crate) tails: Limit,
     /// The turns of work that runs beside the HTTP thread.
@@ -135,6 +137,7 @@ impl State {
                 turn: Mutex::new(()),
             }),
             unsent,
+            key_samples: SampleCache::default(),
             searches,
             tails,
             workers,

@@ -142,8 +142,10 @@ fn work(
     let client = client(brokers, &properties)?;
     match mode {
         Mode::Produce => {
+            // Asking for it first keeps it from being reported as unused.
+            _ = properties.get("partitioner");
             let config = producing::configure(client, &properties)?;
-            block_on(produce::produce(options, config, out))
+            block_on(produce::produce(options, config, &properties, out))
         }
         Mode::List => block_on(list::list(options, client, out)),
         Mode::Query => block_on(query::query(options, client, out)),

@@ -97,6 +97,7 @@ pub(super) const NAMES: &[Name] = &[
     name("message.timeout.ms", "delivery.timeout.ms", "message.timeout.ms", Integer(0, MAX)),
     name("metadata.broker.list", "bootstrap.servers", "metadata.broker.list", Text),
     same("partition.assignment.strategy", Text),
+    same("partitioner", Text),
     name("queue.buffering.max.ms", "linger.ms", "queue.buffering.max.ms", Float(900_000)),
     same("reconnect.backoff.max.ms", Integer(0, 3_600_000)),
     same("reconnect.backoff.ms", Integer(0, 3_600_000)),

@@ -8,14 +8,17 @@ use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use ottla_client::admin::Admin;
-use ottla_client::{ClientConfig, NewRecord, ProduceError, Producer, ProducerConfig};
+use ottla_client::{ClientConfig, ClientError, NewRecord, ProduceError, Producer, ProducerConfig};
+use ottla_inspect::records::{Encoder, Placer};
 use ottla_wire::record::Header;
 use tokio::sync::mpsc;
 
 use super::list::{broker_error_text, metadata};
 use super::options::Options;
 use super::settings::{fatal, reason};
-use crate::kit::{Out, Stop};
+use crate::clients::producing::Target;
+use crate::kit::{Out, Properties, Stop};
+use crate::schemas::encoder_for;
 
 /// The read buffer size.
 const BUFFER: usize = 128 << 10;
@@ -142,6 +145,7 @@ fn read(mut input: Box<dyn Read + Send>, delimiter: Vec<u8>, most: usize) -> mps
 pub(super) async fn produce(
     options: &Options,
     config: ProducerConfig,
+    properties: &Properties,
     out: &mut Out,
 ) -> Result<(), Stop> {
     if options.delimiter.is_empty() {
@@ -150,8 +154,12 @@ pub(super) async fn produce(
     let input = input(options)?;
     let most = config.batching.max_request_size;
     let nowhere = lacks_partition(options, config.client.clone()).await?;
-    let sender = Sender {
-        producer: Producer::start(config)?,
+    let mut sender = Sender {
+        producer: Producer::start(config.clone())?,
+        config,
+        properties,
+        placer: None,
+        encoder: None,
         nowhere,
         failed: Arc::default(),
         verbose: options.verbosity > 0,
@@ -208,8 +216,14 @@ fn input(options: &Options) -> Result<Input, Stop> {
     }
 }
 
-struct Sender {
+struct Sender<'a> {
     producer: Producer,
+    config: ProducerConfig,
+    properties: &'a Properties,
+    /// `None` until the cluster has responded.
+    placer: Option<Placer>,
+    /// `None` unless the topic has a schema.
+    encoder: Option<Encoder>,
     /// Whether the target partition does not exist.
     nowhere: bool,
     failed: Arc<AtomicU64>,
@@ -217,9 +231,9 @@ struct Sender {
     most: usize,
 }
 
-impl Sender {
+impl Sender<'_> {
     async fn send_stream(
-        &self,
+        &mut self,
         mut chunks: mpsc::Receiver<Chunk>,
         builder: &RecordBuilder,
         options: &Options,
@@ -227,15 +241,22 @@ impl Sender {
     ) -> Result<(), Stop> {
         let mut count = 0;
         while let Some((messages, error)) = chunks.recv().await {
+            let mut records = Vec::new();
+            let mut is_done = false;
             for text in messages {
                 if options.tee {
                     out.write_all(&text)?;
                 }
-                self.send(builder.message(text)).await?;
+                records.push(builder.message(text));
                 count += 1;
-                if options.count == Some(count) {
-                    return Ok(());
+                is_done = options.count == Some(count);
+                if is_done {
+                    break;
                 }
+            }
+            self.send_all(records).await?;
+            if is_done {
+                return Ok(());
             }
             if options.tee {
                 out.flush()?;
@@ -247,12 +268,12 @@ impl Sender {
         Ok(())
     }
 
-    async fn send_files(&self, paths: &[String], builder: &RecordBuilder) -> Result<(), Stop> {
+    async fn send_files(&mut self, paths: &[String], builder: &RecordBuilder) -> Result<(), Stop> {
         let mut bad = 0;
         for path in paths {
             match std::fs::read(path) {
                 Ok(bytes) if bytes.is_empty() => {}
-                Ok(bytes) => self.send(builder.record(None, Some(Bytes::from(bytes)))).await?,
+                Ok(bytes) => self.send_all(vec![builder.record(None, Some(bytes.into()))]).await?,
                 Err(error) => {
                     bad += 1;
                     self.notice(&format!("Failed to open {path}: {}", reason(&error)));
@@ -268,12 +289,53 @@ impl Sender {
         Ok(())
     }
 
-    async fn send(&self, record: NewRecord) -> Result<(), Stop> {
+    /// Sends `records` with the topic's schemas, and each key to where it already lies.
+    async fn send_all(&mut self, mut records: Vec<NewRecord>) -> Result<(), Stop> {
+        let Some(first) = records.first() else { return Ok(()) };
         if self.nowhere {
-            self.failed.fetch_add(1, Ordering::Relaxed);
-            self.notice("Delivery failed for message: Local: Unknown partition");
+            self.report_failed(&records, "Local: Unknown partition");
             return Ok(());
         }
+        if self.placer.is_none() {
+            let target = match Target::connect(&self.config, &first.topic).await {
+                Err(ClientError::Connect { .. } | ClientError::TimedOut) => {
+                    self.report_failed(
+                        &records,
+                        &produce_error_text(&ProduceError::TimedOut(None)),
+                    );
+                    return Ok(());
+                }
+                target => target?,
+            };
+            let encoder = encoder_for(&target, None, self.properties.clone(), &[]).await;
+            self.encoder = Some(encoder.map_err(refused)?).filter(|it| it.review.has_schema());
+            self.placer = Some(target.placer(self.properties.get("partitioner"))?);
+        }
+        if let Some(mut encoder) = self.encoder.take() {
+            let encode = move || {
+                records.iter_mut().try_for_each(|record| encoder.conform(record, None))?;
+                Ok((Some(encoder), records))
+            };
+            let encoded = tokio::task::spawn_blocking(encode).await.map_err(Stop::error)?;
+            (self.encoder, records) = encoded.map_err(refused)?;
+        }
+        if let Some(placer) = &mut self.placer {
+            records = placer.place(records).await?.records;
+        }
+        for record in records {
+            self.send(record).await?;
+        }
+        Ok(())
+    }
+
+    fn report_failed(&self, records: &[NewRecord], why: &str) {
+        for _ in records {
+            self.failed.fetch_add(1, Ordering::Relaxed);
+            self.notice(&format!("Delivery failed for message: {why}"));
+        }
+    }
+
+    async fn send(&self, record: NewRecord) -> Result<(), Stop> {
         let (failed, verbose) = (Arc::clone(&self.failed), self.verbose);
         let size = record.value.as_ref().map_or(0, Bytes::len);
         let report = move |error: &ProduceError| {
@@ -313,6 +375,11 @@ impl Sender {
             eprintln!("% {text}");
         }
     }
+}
+
+/// Points to the command that can override an obstacle, since kcat has no option for that.
+fn refused(stop: Stop) -> Stop {
+    fatal(&String::from(stop).replace("add --ignore", "use `ottla produce` with --ignore"))
 }
 
 /// Returns librdkafka's text for a failed delivery.

@@ -2,7 +2,6 @@
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
-use std::time::Duration;
 
 use kafka_protocol::error::ResponseError;
 use kafka_protocol::messages::MetadataRequest;
@@ -10,15 +9,11 @@ use kafka_protocol::messages::metadata_request::MetadataRequestTopic;
 use kafka_protocol::messages::metadata_response::MetadataResponseTopic;
 use kafka_protocol::protocol::StrBytes;
 use ottla_client::admin::OffsetSpec;
-use ottla_client::{Admin, ClientConfig, Route};
+use ottla_client::{Admin, Route};
 use ottla_inspect::resets::look_up;
 use ottla_wire::base::TopicPartition;
 
 use super::Stop;
-
-/// The timeout for checking whether a topic exists. It is short because the command can continue
-/// without the answer.
-const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Returns the metadata of the named topic.
 ///
@@ -35,16 +30,6 @@ async fn topic(admin: &Admin, name: &str) -> Result<MetadataResponseTopic, Stop>
         }
         None => Err(Stop::error(format!("there is no topic {name}"))),
     }
-}
-
-/// Whether the brokers report that the topic does not exist. The check does not auto-create it. If
-/// no broker responds, returns `false`: the producer that the caller has started reports that
-/// problem.
-pub(crate) async fn is_missing(config: ClientConfig, name: &str) -> bool {
-    let Ok(admin) = Admin::start(ClientConfig { api_timeout: PROBE_TIMEOUT, ..config }) else {
-        return false;
-    };
-    has_error(&admin, name, ResponseError::UnknownTopicOrPartition).await
 }
 
 /// Whether a broker that is asked for the topic responds with `error`.

@@ -94,6 +94,12 @@ impl From<ottla_inspect::Error> for Stop {
     }
 }
 
+impl From<ottla_inspect::records::Error> for Stop {
+    fn from(error: ottla_inspect::records::Error) -> Self {
+        ottla_inspect::Error::from(error).into()
+    }
+}
+
 impl From<Refusal> for Stop {
     fn from(refusal: Refusal) -> Self {
         Self::error(refusal)

@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use ottla_client::{Admin, Client, ClientConfig};
+use ottla_client::{Client, ClientConfig};
 use ottla_metadata::reports::HttpReport;
 use ottla_registry::{Definition, Format, Reference, Registry};
 use serde_json::Value;
@@ -46,31 +46,31 @@ impl ParsedArgs {
         access: Access,
     ) -> Result<(Option<String>, Properties), Stop> {
         let mut properties = self.properties()?;
-        let mut url = self.value("schema-registry")?.or(properties.get(URL)).map(str::to_owned);
-        let has_own_login = properties
-            .iter()
-            .any(|(key, _)| key.ends_with(USER_INFO) || key.ends_with("bearer.auth.token"));
-        if let Some(login) = sasl_login(&properties).filter(|_| !has_own_login)
-            && let Ok(config) = self.client_with(&properties)
-            && let Some(own) = own_url(config, url.as_deref(), access).await
-        {
-            properties.set(USER_INFO, &login);
-            url.get_or_insert(own);
-        }
+        let config = |properties: &Properties| self.client_with(properties).ok();
+        let url = find_url(self.value("schema-registry")?, &mut properties, config, access).await;
         Ok((url, properties))
     }
+}
 
-    /// The registry, if one is configured or the user can see its topic.
-    pub(super) async fn existing_registry(&self, config: &ClientConfig) -> Option<Registry> {
-        if self.has("schema-registry") || self.properties().ok()?.get(URL).is_some() {
-            return self.registry(Access::Read).await.ok();
-        }
-        // Asking for the topic by name would make the broker log a denial for most users.
-        let topics = Admin::start(config.clone()).ok()?.list_topics().await.ok()?;
-        let mut names = topics.iter().filter_map(|topic| topic.name.as_ref());
-        let exists = names.any(|name| name.as_str() == "_schemas");
-        exists.then(|| Registry::from_client(&Client::from_config(config.clone())))
+/// The registry's URL unless its topic is used. Adds the login for it to `properties`.
+pub(super) async fn find_url(
+    given: Option<&str>,
+    properties: &mut Properties,
+    config: impl FnOnce(&Properties) -> Option<ClientConfig>,
+    access: Access,
+) -> Option<String> {
+    let mut url = given.or(properties.get(URL)).map(str::to_owned);
+    let has_own_login = properties
+        .iter()
+        .any(|(key, _)| key.ends_with(USER_INFO) || key.ends_with("bearer.auth.token"));
+    if let Some(login) = sasl_login(properties).filter(|_| !has_own_login)
+        && let Some(config) = config(properties)
+        && let Some(own) = own_url(config, url.as_deref(), access).await
+    {
+        properties.set(USER_INFO, &login);
+        url.get_or_insert(own);
     }
+    url
 }
 
 /// What a change of the registry is aimed at, for the guard.

@@ -4,16 +4,18 @@
 //! |---|---|
 //! | `connection` | which registry a command uses, and schemas from files |
 //! | `import` | moving another registry in |
-//! | `records` | encoding and decoding records |
+//! | `records`, `writing` | decoding records, and the schemas that encode them |
 
 mod connection;
 mod import;
 mod records;
+mod writing;
 
 use ottla_registry::api::{self, Call};
 use ottla_registry::{Format, Registry};
-pub(crate) use records::{Decoder, Encoder, registry_for_reading, warn_of_unused_schemas};
+pub(crate) use records::{Decoder, registry_for_reading};
 use serde_json::{Value, json};
+pub(crate) use writing::{chosen_schemas, encoder_for};
 
 use crate::kit::local_start::await_local_start;
 use crate::kit::verbs::list_by_default;
@@ -158,6 +160,14 @@ impl Command<'_> {
         self.registry.call(call).await.map_err(Stop::error)
     }
 
+    /// The number of the latest version; `None` if the subject does not exist.
+    async fn latest(&self) -> Result<Option<i32>, Stop> {
+        match self.registry.version(self.subject, None).await {
+            Err(error) if error.is_not_found() => Ok(None),
+            found => Ok(Some(found.map_err(Stop::error)?.version)),
+        }
+    }
+
     async fn list(&self) -> Outcome {
         let mut call = api::SCHEMAS.call().with("deleted", self.given.has("deleted"));
         if !self.subject.is_empty() {
@@ -211,8 +221,23 @@ impl Command<'_> {
             found = self.call(api::LOOKUP.of(subject).body(body)).await?;
         }
         let (version, id, place) = (&found["version"], &found["id"], self.given.context_suffix());
-        let sentence =
+        let mut sentence =
             format!("The schema is version {version} of {subject}{place}, with id {id}.");
+        if let Ok(Some(latest)) = self.latest().await
+            && version.as_i64().is_some_and(|it| it < latest.into())
+        {
+            sentence +=
+                &format!(" It was there already, and version {latest} is still the latest.");
+        }
+        if let Some(id) = id.as_i64().and_then(|it| i32::try_from(it).ok())
+            && found["schemaType"] == "PROTOBUF"
+            && self.registry.schema(id).await.is_ok_and(|it| it.has_ambiguous_indexes())
+        {
+            eprintln!(
+                "WARN clients may read a record of a nested message as another type: declare \
+                 nested messages before map fields"
+            );
+        }
         Ok((json!({"subject": subject, "version": version, "id": id}), sentence))
     }
 
@@ -221,7 +246,20 @@ impl Command<'_> {
             Some(version) => api::TEST_VERSION.of(self.subject).with("version", version),
             None => api::TEST.of(self.subject),
         };
-        let verdict = self.call(call.with("verbose", true).body(self.definition()?)).await?;
+        let mut verdict = self.call(call.with("verbose", true).body(self.definition()?)).await?;
+        // A registry accepts any schema for a misspelt subject, which would disable a check.
+        if self.latest().await?.is_none() {
+            let subject = self.subject;
+            if self.version.is_some() {
+                return Err(Stop::error(format!("subject {subject} does not exist")));
+            }
+            verdict["is_new_subject"] = true.into();
+            let sentence = format!(
+                "Nothing was compared, because {subject} would be a new subject. To fail in this \
+                 case, add --schema-version latest."
+            );
+            return Ok((verdict, sentence));
+        }
         let not = if verdict["is_compatible"] == true { "" } else { "not " };
         let mut lines = format!("The schema is {not}compatible with {}.", self.subject);
         lines.extend(
@@ -265,9 +303,13 @@ impl Command<'_> {
         let mut shown = json!({});
         for (name, endpoints) in settings {
             let [get, set, reset] = endpoints.map(|it| it.of(self.subject));
-            if let Some(value) = self.given.value(name)? {
-                self.call(if value == "default" { reset } else { set.body(json!({name: value})) })
-                    .await?;
+            match self.given.value(name)? {
+                Some("default") => match self.registry.call(reset).await {
+                    Err(error) if !error.is_not_found() => return Err(Stop::error(error)),
+                    _ => {}
+                },
+                Some(value) => _ = self.call(set.body(json!({name: value}))).await?,
+                None => {}
             }
             let now = self.call(get.with("defaultToGlobal", true)).await?;
             shown[name] = now.get("compatibilityLevel").unwrap_or(&now[name]).clone();

@@ -1,7 +1,7 @@
 //! `ottla produce TOPIC`: an everyday shorthand for `ottla console-producer` that sends each line
 //! promptly.
 
-use ottla_inspect::records::RETENTION;
+use ottla_inspect::records::{RETENTION, SCHEMA, TIME};
 
 use crate::kafka::console_producer::{self, Input};
 use crate::kit::{Action, Added, Kind, Out, ParsedArgs, Spec, Stop, Tool, exception};
@@ -20,14 +20,17 @@ pub const TOOL: Tool = Tool {
 const LINGER: &str = "5";
 
 /// The options shown in the help: those needed to produce records.
-const SHOWN: [&str; 20] = [
+const SHOWN: [&str; 23] = [
     "file",
     "format",
     "key-field",
     "header-line",
+    "decimal-comma",
+    "date-format",
     "header",
     "encoding",
     "keep-partitions",
+    "partitioner",
     "new-timestamps",
     "ignore",
     "key-separator",
@@ -69,7 +72,7 @@ fn spec() -> Spec {
             "source",
             "Encode JSON values: latest, an id, subject[:version], or a file to register.",
         )
-        .more("Add #Name for a Protobuf message other than the first.")
+        .more("Add #Name for a Protobuf message other than the first. Default: the topic's latest.")
         .ottla_only()
         .value("key-schema", Kind::Text, "source", "The same for keys.")
         .ottla_only()
@@ -92,15 +95,22 @@ fn loading(spec: Spec) -> Spec {
         .ottla_only()
         .value("header-line", Kind::Integer, "number", "The line of a table's header, from 1.")
         .ottla_only()
+        .flag("decimal-comma", "Read 1.234,5 in a table as a number, where the schema has one.")
+        .ottla_only()
+        .value("date-format", Kind::Text, "format", "That of a table's dates, such as %d.%m.%Y.")
+        .ottla_only()
         .value("header", Kind::Text, "name=value", "Add a header to each record; repeatable.")
         .ottla_only()
         .value("encoding", Kind::Text, "name", "The input's encoding, such as windows-1252.")
         .ottla_only()
         .flag("keep-partitions", "Send copied records to the partitions that they came from.")
         .ottla_only()
+        .value("partitioner", Kind::Text, "name", "Hash keys with murmur2, crc32 or fnv1a.")
+        .more("Default: as a compacted topic has them already, and else murmur2.")
+        .ottla_only()
         .flag("new-timestamps", "Give copied records the current time.")
         .ottla_only()
-        .ignore(&[RETENTION])
+        .ignore(&[RETENTION, SCHEMA, TIME])
 }
 
 fn implicit_options(given: &ParsedArgs) -> Added {

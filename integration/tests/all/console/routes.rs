@@ -139,7 +139,7 @@ async fn a_broker_reports_its_clients_only_to_those_who_may_describe_the_cluster
 }
 
 #[test]
-fn samples_can_be_produced_and_plain_text_gets_a_warning() {
+fn samples_can_be_produced_and_plain_text_cannot() {
     let broker = OttlaOptions::default().with_http().start();
     let http = broker.http();
     let avro = json!({"type": "record", "name": "Order", "fields": [
@@ -153,11 +153,10 @@ fn samples_can_be_produced_and_plain_text_gets_a_warning() {
         [("AVRO", avro.to_string()), ("JSON", json.to_string()), ("PROTOBUF", protobuf.to_owned())]
     {
         let produce = || run(&format!("produce {format}"), &broker.bootstrap(), "espresso\n").err;
-        assert!(!produce().contains("WARN"));
+        assert!(produce().starts_with("Sent 1 record"));
         let schema = json!({"schemaType": format, "schema": schema});
         http.post(&format!("/subjects/{format}-value/versions"), &schema).ok();
-        // An overloaded machine may miss the time limit of the lookup.
-        wait_for("the warning", Duration::from_secs(90), || produce().find("--schema latest"));
+        assert!(produce().contains("--ignore schema"));
 
         let samples = http.get(&format!("/api/topics/{format}/samples")).ok();
         let sample = samples["value"].as_str().unwrap();

@@ -15,7 +15,8 @@ fn an_instance_consumes_what_was_produced_and_skips_nothing() {
     assert_refused(http.post("/topics/t", &json!({"records": records})), 42202, "value_schema");
     let written = http.post("/topics/t", &json!({"records": records, "value_schema": SCHEMA})).ok();
     assert!(written["value_schema_id"] == 1 && written["offsets"][2]["offset"] == 2, "{written}");
-    write(&http, "t", json!([{"value": "not Avro"}]));
+    let plain = json!({"records": [{"value": "not Avro"}]});
+    http.post("/api/topics/t/records?ignore=schema", &plain).ok();
 
     let settings = json!({"name": "a b", "format": "avro", "auto.offset.reset": "earliest"});
     let created = http.post("/consumers/g", &settings).ok();

@@ -157,11 +157,12 @@ fn the_file_of_an_added_user_is_enough_for_the_schemas_of_its_topics() {
     let app = |line: &str| home.ottla(&format!("{line} --command-config app.properties"));
     app("schemas register orders-value --file cents.avsc").unwrap();
     app("schemas register payments-value --file cents.avsc").unwrap_err();
-    let produce =
-        r#"echo 70 | "$0" produce orders --schema latest --command-config app.properties"#;
+    let produce = r#"echo 70 | "$0" produce orders --command-config app.properties"#;
     home.execute(Command::new("/bin/sh").args(["-c", produce]).arg(binary::ottla())).unwrap();
     let read = app("consume orders --decode --from-beginning --max-messages 1").unwrap();
     assert!(read.contains("70"), "{read}");
+    let stored = app("consume orders --output json --max-messages 1").unwrap();
+    assert!(stored.contains("value_base64"), "{stored}");
     assert!(!broker.log().contains("covers all subjects"), "{}", broker.log());
 }
 

@@ -1,53 +1,39 @@
-//! Export and import of records: as JSON Lines, or as CSV for spreadsheets.
+//! Import of records: from JSON Lines, or from CSV as spreadsheets save it.
 
-use std::collections::VecDeque;
-use std::sync::Arc;
-
-use actix_web::http::header::ContentDisposition;
-use actix_web::{HttpRequest, HttpResponse, web};
-use bytes::Bytes;
-use futures_util::{StreamExt, TryStreamExt, stream};
-use ottla_client::{ConsumerRecord, NewRecord};
-use ottla_inspect::records::{
-    COLUMNS, Detail, Encoder, Import, InputFormat, Record, SchemaChoice, WriterSchema, write_csv,
-};
+use actix_web::web;
+use ottla_client::NewRecord;
+use ottla_inspect::records::{CellFormat, Import, InputFormat, SchemaChoice, WriterSchema};
 use ottla_registry::Part;
 use serde::Deserialize;
 use serde_json::{Value, json};
 use utoipa::{IntoParams, ToSchema};
 
-use super::encode::{encoder_for, push_bounded};
-use super::filter::QueryFilter;
-use super::scan::{Order, Scan, Selection};
-use super::write::{after, check_retention, send_all};
+use super::encode::push_bounded;
+use super::write::{Placement, Target, after, send_all};
 use crate::body::RawBody;
 use crate::cluster::Ignore;
-use crate::guard::audit;
 use crate::{ApiError, ApiResult, Caller};
 
 /// The size of the shortest header in JSON. The cells of a table must not give more headers.
 const MIN_HEADER_BYTES: usize = 11;
 
 #[derive(Clone, Copy, Default, Deserialize, ToSchema)]
-#[serde(rename_all = "lowercase")]
-enum FileFormat {
+#[serde(rename_all = "kebab-case")]
+enum ImportFormat {
+    /// Whole records, values or one array, whichever the file begins with.
     #[default]
     Jsonl,
+    Records,
+    Values,
+    JsonArray,
     Csv,
-}
-
-#[derive(Default, Deserialize, IntoParams)]
-#[serde(default)]
-pub(super) struct ExportOptions {
-    #[param(inline)]
-    format: FileFormat,
 }
 
 #[derive(Default, Deserialize, IntoParams)]
 #[serde(default)]
 pub(super) struct ImportOptions {
     #[param(inline)]
-    format: FileFormat,
+    format: ImportFormat,
     /// Uses the file's partitions instead of choosing by key.
     keep_partitions: bool,
     /// Uses the file's timestamps instead of the current time.
@@ -56,76 +42,14 @@ pub(super) struct ImportOptions {
     key_field: String,
     /// The line of a table's header, from 1. The lines above it are skipped.
     header_line: Option<usize>,
-    /// Encodes the values with the latest schema of the topic.
+    /// Fails unless the topic has a schema for its values. One that it has is always used.
     use_schema: bool,
+    /// Reads `1.234,5` in a table as a number, where the schema has one.
+    decimal_comma: bool,
+    /// The format of a table's dates as for `strftime`, such as `%d.%m.%Y`.
+    date_format: String,
     /// The encoding of a file without a byte order mark, such as `windows-1252`; by default, UTF-8.
     encoding: String,
-}
-
-pub(super) async fn export(
-    caller: Caller,
-    topic: web::Path<String>,
-    selection: web::Query<Selection>,
-    options: web::Query<ExportOptions>,
-    QueryFilter(filter): QueryFilter,
-    request: HttpRequest,
-) -> ApiResult<HttpResponse> {
-    if !caller.options().export {
-        return Err(ApiError::forbidden("export is turned off (ottla.http.export.enable)"));
-    }
-    let mut scan = Scan::start(&caller, &topic, &selection, filter, Order::Oldest).await?;
-    scan.source.require_online()?;
-    // An export keeps its memory for long, and cannot be retried once it has begun.
-    scan.page_bytes = 512 << 10;
-    audit(&request);
-    let (format, limit) = (options.format, selection.limit.unwrap_or(usize::MAX));
-    let export = Export { caller, scan, format, left: limit, page: VecDeque::new() };
-    let pages = stream::try_unfold(export, Export::next_chunk);
-    // An error closes the connection without the last chunk, so the download fails visibly.
-    let pages = pages.inspect_err(|error| tracing::warn!(%error, "export failed"));
-    let (head, extension, media_type) = match format {
-        FileFormat::Jsonl => (String::new(), "jsonl", "application/x-ndjson"),
-        // Without the byte order mark, Excel does not read the file as UTF-8.
-        FileFormat::Csv => {
-            (format!("\u{feff}{}\n", COLUMNS.join(",")), "csv", "text/csv; charset=utf-8")
-        }
-    };
-    Ok(HttpResponse::Ok()
-        .content_type(media_type)
-        .insert_header(ContentDisposition::attachment(format!("{topic}.{extension}")))
-        .streaming(stream::iter([Ok(Bytes::from(head))]).chain(pages)))
-}
-
-struct Export {
-    caller: Caller,
-    scan: Scan,
-    format: FileFormat,
-    /// How many more records may be read.
-    left: usize,
-    /// The records that are read and not yet sent.
-    page: VecDeque<ConsumerRecord>,
-}
-
-impl Export {
-    async fn next_chunk(mut self) -> ApiResult<Option<(Bytes, Self)>> {
-        if self.page.is_empty() {
-            if self.left == 0 || self.scan.cursor().is_none() {
-                return Ok(None);
-            }
-            let deadline = Selection::default().deadline()?;
-            self.page = self.scan.next_page(self.left.min(2000), deadline).await?.into();
-            self.left -= self.page.len();
-        }
-        let (filter, format) = (Arc::clone(&self.scan.filter), self.format);
-        let mut page = std::mem::take(&mut self.page);
-        let detail = match format {
-            FileFormat::Jsonl => Detail::Exact,
-            FileFormat::Csv => Detail::Reversible,
-        };
-        let write = move || (format.write(filter.decoder.take_whole(&mut page, detail)), page);
-        let (bytes, page) = self.caller.compute(write).await?;
-        Ok(Some((bytes.map_err(ApiError::internal)?.into(), Self { page, ..self })))
-    }
 }
 
 pub(super) async fn import(
@@ -133,15 +57,16 @@ pub(super) async fn import(
     topic: web::Path<String>,
     options: web::Query<ImportOptions>,
     ignore: web::Query<Ignore>,
+    placement: web::Query<Placement>,
     RawBody(file): RawBody,
 ) -> ApiResult<web::Json<Value>> {
-    let encoder = encoder_for(&caller, &topic)?;
-    let max_headers = caller.options().max_body_bytes / MIN_HEADER_BYTES;
-    let read = move || options.into_inner().read(&file, encoder, max_headers);
+    let target = Target::find(&caller, &topic, &ignore).await?;
+    let max_bytes = caller.options().max_body_bytes;
+    let read = move || options.into_inner().read(&file, target, max_bytes);
     let Contents { records, notes } = caller.compute(read).await??;
-    check_retention(&caller, &topic, &records, &ignore).await?;
     let mut written = 0;
-    send_all(&caller, records, &mut written).await.map_err(|error| after(written, error))?;
+    let sent = send_all(&caller, records, &placement, &mut written).await;
+    sent.map_err(|error| after(written, error))?;
     let mut result = json!({"written": written});
     if !notes.is_empty() {
         result["notes"] = notes.into();
@@ -157,22 +82,31 @@ struct Contents {
 }
 
 impl ImportOptions {
-    fn read(self, file: &[u8], mut encoder: Encoder, max_headers: usize) -> ApiResult<Contents> {
-        let key_field = Some(self.key_field).filter(|name| !name.is_empty());
-        let latest = SchemaChoice::Version(Part::Value.subject(&encoder.topic), None);
-        let schema = self.use_schema.then(|| encoder.schema(latest)).transpose()?;
+    fn read(self, file: &[u8], target: Target, max_bytes: usize) -> ApiResult<Contents> {
+        let Target { mut encoder, destination } = target;
+        if self.use_schema && encoder.review.writer(Part::Value).is_none() {
+            let latest = SchemaChoice::Version(Part::Value.subject(&encoder.topic), None);
+            let (id, schema) = encoder.schema(latest)?;
+            encoder.review.choose(Part::Value, WriterSchema { id, schema, message: None })?;
+        }
+        let given = |text: String| Some(text).filter(|it| !it.is_empty());
         let import = Import {
             format: match self.format {
-                FileFormat::Csv => InputFormat::Csv,
-                FileFormat::Jsonl if key_field.is_some() => InputFormat::Values,
-                FileFormat::Jsonl => InputFormat::Records,
+                ImportFormat::Jsonl => InputFormat::RecordsOrValues,
+                ImportFormat::Records => InputFormat::Records,
+                ImportFormat::Values => InputFormat::Values,
+                ImportFormat::JsonArray => InputFormat::Array,
+                ImportFormat::Csv => InputFormat::Csv,
             },
-            may_be_document: false,
-            encoding: Some(self.encoding).filter(|name| !name.is_empty()),
-            key_field,
+            may_be_document: matches!(self.format, ImportFormat::Jsonl),
+            encoding: given(self.encoding),
+            key_field: given(self.key_field),
             header_line: self.header_line,
-            key_schema: None,
-            value_schema: schema.map(|(id, schema)| WriterSchema { id, schema, message: None }),
+            cells: CellFormat {
+                has_decimal_comma: self.decimal_comma,
+                date: given(self.date_format),
+            },
+            max_record_bytes: max_bytes,
             keep_partitions: self.keep_partitions,
             keep_timestamps: Some(self.keep_timestamps),
         };
@@ -180,30 +114,13 @@ impl ImportOptions {
         let mut headers = 0;
         let notes = import.read(&mut &*file, &mut encoder, &mut |mut record| {
             headers += record.headers.len();
-            if headers > max_headers {
+            if headers > max_bytes / MIN_HEADER_BYTES {
                 return Err(ApiError::new(413, "too many headers: split the file").into());
             }
             record.timestamp.take_if(|it| *it == -1);
+            destination.check(&record)?;
             Ok(push_bounded(&mut records, record)?)
         })?;
         Ok(Contents { records, notes })
-    }
-}
-
-impl FileFormat {
-    fn write(self, records: Vec<Record>) -> std::io::Result<Vec<u8>> {
-        let mut bytes = Vec::new();
-        match self {
-            Self::Jsonl => {
-                for record in records {
-                    serde_json::to_writer(&mut bytes, &record)?;
-                    bytes.push(b'\n');
-                }
-            }
-            Self::Csv => {
-                write_csv(records, &mut bytes)?;
-            }
-        }
-        Ok(bytes)
     }
 }

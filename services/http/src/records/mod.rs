@@ -4,15 +4,19 @@
 //! | file | provides |
 //! |---|---|
 //! | `encode`, `filter` | the encoder and the filter of [`ottla_inspect::records`] for a request |
-//! | `lane`, `scan` | a bounded search through one partition, and through a topic |
+//! | `lane`, `scan`, `cursor` | a bounded search through one partition, and through a topic |
+//! | `listed`, `export` | records by their offsets, and as a file |
 //! | `search`, `tail` | pages of records, and new ones as server-sent events |
-//! | `write`, `resend`, `files` | produce, copies, export and import |
+//! | `write`, `resend`, `files` | produce, copies and import |
 //! | `samples` | values to fill in, from a topic's schemas |
 
+mod cursor;
 pub(crate) mod encode;
+mod export;
 mod files;
 mod filter;
 mod lane;
+mod listed;
 mod resend;
 mod samples;
 pub(crate) mod scan;
@@ -29,14 +33,15 @@ use crate::{Access, Operation, Route};
 pub(crate) fn routes() -> Vec<Route> {
     let (read, write) = (Access::Topic(Operation::Read), Access::Topic(Operation::Write));
     let searching = |it: Route| it.query::<Selection>().query::<Criteria>().query::<Formats>();
+    let writing = |it: Route| it.query::<Ignore>().query::<write::Placement>();
     let records = "/api/topics/{topic}/records";
     let one = "/api/topics/{topic}/partitions/{partition}/records/{offset}";
+    let import = "/api/topics/{topic}/import";
     let copies = "Copies records or returns dead letters; needs Write on their destinations too";
     let routes = [
         searching(Route::get(records, read, "Reads or searches records", search::page))
             .returns::<search::RecordPage>(),
-        Route::post(records, write, "Writes records", write::produce)
-            .query::<Ignore>()
+        writing(Route::post(records, write, "Writes records", write::produce))
             .body::<write::NewRecords>()
             .example(r#"{"records":[{"key":"table 4","value":"one espresso"}]}"#)
             .returns::<write::WrittenRecords>()
@@ -49,14 +54,18 @@ pub(crate) fn routes() -> Vec<Route> {
         Route::get("/api/topics/{topic}/tail", read, "Streams new records as events", tail::tail)
             .query::<Criteria>()
             .query::<Formats>(),
-        searching(Route::post("/api/topics/{topic}/resend", read, copies, resend::resend))
+        writing(searching(Route::post("/api/topics/{topic}/resend", read, copies, resend::resend)))
             .body::<resend::Resend>()
             .returns::<resend::Resent>(),
-        searching(Route::get("/api/topics/{topic}/export", read, "Exports records", files::export))
-            .query::<files::ExportOptions>(),
-        Route::post("/api/topics/{topic}/import", write, "Writes a file's records", files::import)
-            .query::<files::ImportOptions>()
-            .query::<Ignore>(),
+        searching(Route::get(
+            "/api/topics/{topic}/export",
+            read,
+            "Exports records",
+            export::export,
+        ))
+        .query::<export::ExportOptions>(),
+        writing(Route::post(import, write, "Writes a file's records", files::import))
+            .query::<files::ImportOptions>(),
     ];
     // An ignored typo in a criterion would select, and perhaps copy, a whole topic.
     routes.map(Route::strict).into()

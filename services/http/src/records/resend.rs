@@ -12,11 +12,12 @@ use utoipa::ToSchema;
 
 use super::encode::parse;
 use super::filter::QueryFilter;
-use super::scan::{Order, Scan, Selection, read_one, size_of_record};
-use super::write::{after, check, send_all};
-use crate::{ApiError, ApiResult, Body, Caller};
+use super::listed::{Address, read_listed};
+use super::scan::{Order, Scan, Selection};
+use super::write::{Placement, Target, after, check, encode_each, send_all};
+use crate::cluster::Ignore;
+use crate::{ApiResult, Body, Caller};
 
-const MAX_LISTED: usize = 1000;
 /// What comes before `topic` and `partition` in the headers of Ottla's and Connect's dead letters.
 const PREFIXES: [&str; 2] = ["ottla.error.", "__connect.errors."];
 
@@ -42,6 +43,13 @@ struct RecordAddress {
     offset: Json,
 }
 
+impl RecordAddress {
+    fn parse(&self) -> ApiResult<Address> {
+        let offset = parse(self.offset.get().trim_matches('"'))?;
+        Ok(Address { partition: self.partition, offset })
+    }
+}
+
 #[derive(Default, Serialize, ToSchema)]
 pub(super) struct Resent {
     written: usize,
@@ -51,29 +59,38 @@ pub(super) struct Resent {
     topics: BTreeMap<String, usize>,
     /// Continues with the remaining records when sent with the same request; null at the end.
     cursor: Option<String>,
+    /// From the dry run of a query. As the first `cursor`, it leaves out what was written since.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    snapshot: Option<String>,
 }
 
 pub(super) async fn resend(
     caller: Caller,
     topic: web::Path<String>,
     selection: web::Query<Selection>,
+    ignore: web::Query<Ignore>,
+    placement: web::Query<Placement>,
     QueryFilter(filter): QueryFilter,
     Body(resend): Body<Resend>,
 ) -> ApiResult<web::Json<Resent>> {
     let mut done = Resent::default();
+    let request =
+        Request { caller: &caller, topic: &topic, ignore: &ignore, placement: &placement };
     let copy = async {
         if let Some(listed) = &resend.records {
-            return resend
-                .copy(&caller, read_listed(&caller, &topic, listed).await?, &mut done)
-                .await;
+            let listed: Vec<_> =
+                listed.iter().map(RecordAddress::parse).collect::<Result<_, _>>()?;
+            let records = read_listed(&caller, &topic, &listed).await?;
+            return resend.copy(request, records, &mut done).await;
         }
         let (deadline, mut left) = (selection.deadline()?, selection.limit.unwrap_or(usize::MAX));
         let mut scan = Scan::start(&caller, &topic, &selection, filter, Order::Oldest).await?;
         scan.source.require_online()?;
+        done.snapshot = resend.dry_run.then(|| scan.snapshot.clone());
         loop {
             let page = scan.next_page(left, deadline).await?;
             left -= page.len();
-            resend.copy(&caller, page, &mut done).await?;
+            resend.copy(request, page, &mut done).await?;
             done.cursor = scan.cursor();
             if done.cursor.is_none() || left == 0 || Instant::now() >= deadline {
                 return Ok(());
@@ -84,40 +101,36 @@ pub(super) async fn resend(
     Ok(web::Json(done))
 }
 
-async fn read_listed(
-    caller: &Caller,
-    topic: &str,
-    listed: &[RecordAddress],
-) -> ApiResult<Vec<ConsumerRecord>> {
-    let (_permit, mut records, mut bytes) = (caller.state.searches.take(1)?, Vec::new(), 0);
-    for RecordAddress { partition, offset } in listed {
-        if listed.len() > MAX_LISTED || bytes > caller.options().max_body_bytes {
-            return Err(ApiError::new(413, "too many records are listed: select them by a query"));
-        }
-        let record =
-            read_one(caller, topic, *partition, parse(offset.get().trim_matches('"'))?).await?;
-        bytes += size_of_record(&record);
-        records.push(record);
-    }
-    Ok(records)
+/// What a request gives beside its body.
+#[derive(Clone, Copy)]
+struct Request<'a> {
+    caller: &'a Caller,
+    topic: &'a str,
+    ignore: &'a Ignore,
+    placement: &'a Placement,
 }
 
 impl Resend {
     async fn copy(
         &self,
-        caller: &Caller,
+        Request { caller, topic, ignore, placement }: Request<'_>,
         records: Vec<ConsumerRecord>,
         done: &mut Resent,
     ) -> ApiResult<()> {
         let count = records.len();
-        let copies: Vec<_> = records.into_iter().filter_map(|it| self.copy_of(it)).collect();
+        let mut copies: Vec<_> = records.into_iter().filter_map(|it| self.copy_of(it)).collect();
         done.skipped += count - copies.len();
         copies.iter().for_each(|it| *done.topics.entry(it.topic.clone()).or_default() += 1);
+        // A record that returns to its own topic is no worse than it was.
+        if let Some(to) = self.to.as_deref().filter(|to| *to != topic && !copies.is_empty()) {
+            let mut target = Target::find(caller, to, ignore).await?;
+            copies = caller.compute(move || encode_each(copies, |it| target.admit(it))).await??;
+        }
         if self.dry_run {
             done.written += copies.len();
             return check(caller, &copies).await;
         }
-        send_all(caller, copies, &mut done.written).await
+        send_all(caller, copies, placement, &mut done.written).await
     }
 
     fn copy_of(&self, record: ConsumerRecord) -> Option<NewRecord> {

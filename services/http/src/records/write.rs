@@ -1,14 +1,15 @@
 //! Writes records. All of a request are encoded and checked before the first one is sent.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use actix_web::http::StatusCode;
 use actix_web::{HttpResponse, web};
 use ottla_client::{Error, NewRecord, ProduceError, RecordMetadata};
-use ottla_inspect::records::{RETENTION, RecordInput, TargetSettings};
+use ottla_inspect::records::{Destination, Encoder, Placed, Placer, RecordInput, TargetSettings};
 use serde::{Deserialize, Serialize};
 use tokio::sync::OwnedSemaphorePermit;
-use utoipa::ToSchema;
+use utoipa::{IntoParams, ToSchema};
 
 use super::encode::{bounded, encoder_for, invalid};
 use super::scan::{unknown_partition, unknown_topic};
@@ -19,8 +20,24 @@ use crate::{ApiError, ApiResult, Caller, Operation, Resource};
 /// The memory of a record that is being written, and of each of its headers, without their data.
 const RECORD_BYTES: usize = 300;
 const HEADER_BYTES: usize = 64;
+/// How long a request may read a topic to find its keys.
+const LOOKUP_TIMEOUT: Duration = Duration::from_secs(60);
 
 pub(crate) type Outcome = ApiResult<RecordMetadata>;
+
+#[derive(Deserialize, IntoParams)]
+pub(super) struct Placement {
+    /// `murmur2`, `crc32` or `fnv1a`. By default a key goes where a compacted topic has it already,
+    /// and else by `murmur2`.
+    partitioner: Option<String>,
+}
+
+/// What became of a record.
+struct Sent {
+    outcome: Outcome,
+    /// The further partitions that had its key, and so got it too.
+    also: Vec<i32>,
+}
 
 #[derive(Deserialize, ToSchema)]
 pub(super) struct NewRecords {
@@ -38,32 +55,44 @@ pub(super) struct WrittenRecords {
 #[derive(Serialize, ToSchema)]
 #[serde(untagged)]
 enum WrittenRecord {
-    Written { partition: i32, offset: String },
-    Failed { error: String },
+    Written {
+        partition: i32,
+        offset: String,
+        /// The further partitions that had the key, and so got the record too.
+        #[serde(skip_serializing_if = "Vec::is_empty")]
+        #[schema(required = false)]
+        also: Vec<i32>,
+    },
+    Failed {
+        error: String,
+    },
 }
 
 pub(super) async fn produce(
     caller: Caller,
     topic: web::Path<String>,
     ignore: web::Query<Ignore>,
+    placement: web::Query<Placement>,
     body: RawBody,
 ) -> ApiResult<HttpResponse> {
-    let mut encoder = encoder_for(&caller, &topic)?;
+    let mut target = Target::find(&caller, &topic, &ignore).await?;
     let encode = move || {
-        encode_each(body.parse::<NewRecords>()?.records, |input| Ok(encoder.record(input)?))
+        encode_each(body.parse::<NewRecords>()?.records, |input| {
+            let record = target.encoder.record(input)?;
+            target.admit(record)
+        })
     };
-    let records = caller.compute(encode).await??;
-    check_retention(&caller, &topic, &records, &ignore).await?;
-    let outcomes = send(&caller, records).await?;
-    let written = outcomes.iter().flatten().count();
-    if let Some(Err(error)) = outcomes.first().filter(|_| written == 0) {
+    let sent = send_by_key(&caller, caller.compute(encode).await??, &placement).await?;
+    let written = sent.iter().filter(|it| it.outcome.is_ok()).count();
+    if let Some(Err(error)) = sent.first().map(|it| &it.outcome).filter(|_| written == 0) {
         return Err(error.clone());
     }
-    let status = if written < outcomes.len() { StatusCode::MULTI_STATUS } else { StatusCode::OK };
-    let records = outcomes.into_iter().map(|outcome| match outcome {
+    let status = if written < sent.len() { StatusCode::MULTI_STATUS } else { StatusCode::OK };
+    let records = sent.into_iter().map(|Sent { outcome, also }| match outcome {
         Ok(it) => WrittenRecord::Written {
             partition: it.partition.partition,
             offset: it.offset.0.to_string(),
+            also,
         },
         Err(error) => WrittenRecord::Failed { error: error.to_string() },
     });
@@ -85,11 +114,7 @@ pub(super) async fn check(caller: &Caller, records: &[NewRecord]) -> ApiResult<(
     let mut counts = BTreeMap::new();
     for NewRecord { topic, partition, timestamp, .. } in records {
         if !counts.contains_key(topic) {
-            caller.require(Operation::Write, Resource::topic(topic))?;
-            match caller.client().partition_count(topic).await {
-                Err(Error::UnknownTopic(_)) => return Err(unknown_topic(topic)),
-                count => counts.insert(topic, count?),
-            };
+            counts.insert(topic, partition_count(caller, topic).await?);
         }
         if let Some(partition) = partition.filter(|it| !(0..counts[topic]).contains(it)) {
             return Err(unknown_partition(topic, partition));
@@ -101,26 +126,42 @@ pub(super) async fn check(caller: &Caller, records: &[NewRecord]) -> ApiResult<(
     Ok(())
 }
 
-/// Fails if retention would delete one of the `records` of `topic` at once.
-pub(super) async fn check_retention(
-    caller: &Caller,
-    topic: &str,
-    records: &[NewRecord],
-    ignore: &Ignore,
-) -> ApiResult<()> {
-    if ignore.names().contains(&RETENTION) || records.iter().all(|it| it.timestamp.is_none()) {
-        return Ok(());
+/// The number of partitions of a topic that the caller may write to.
+async fn partition_count(caller: &Caller, topic: &str) -> ApiResult<i32> {
+    caller.require(Operation::Write, Resource::topic(topic))?;
+    match caller.client().partition_count(topic).await {
+        Err(Error::UnknownTopic(_)) => Err(unknown_topic(topic)),
+        count => Ok(count?),
     }
-    // A missing topic is the graver mistake.
-    check(caller, records).await?;
-    let settings = match caller.may(Operation::DescribeConfigs, Resource::topic(topic)) {
-        true => TargetSettings::find(&caller.admin().await?, topic).await,
-        false => TargetSettings::default(),
-    };
-    let Some(retention) = settings.retention(topic) else { return Ok(()) };
-    records.iter().zip(1..).try_for_each(|(record, n)| {
-        retention.check(record).map_err(|error| ApiError::from(error).at(format!("record {n}")))
-    })
+}
+
+/// The schemas and the limits of a topic that a route under `/api` writes to.
+pub(super) struct Target {
+    pub(super) encoder: Encoder,
+    pub(super) destination: Destination,
+}
+
+impl Target {
+    pub(super) async fn find(caller: &Caller, topic: &str, ignore: &Ignore) -> ApiResult<Self> {
+        let count = partition_count(caller, topic).await?;
+        let settings = match caller.may(Operation::DescribeConfigs, Resource::topic(topic)) {
+            true => TargetSettings::find(&caller.admin().await?, topic).await,
+            false => TargetSettings::default(),
+        };
+        let mut destination = Destination::new(topic, &settings, &ignore.names());
+        destination.partition_count = Some(count);
+        let mut encoder = encoder_for(caller, topic)?;
+        encoder.review.heed(&ignore.names());
+        encoder.review.find_schemas().await?;
+        Ok(Self { encoder, destination })
+    }
+
+    /// Puts a record right for the topic, or refuses it. It may block.
+    pub(super) fn admit(&mut self, mut record: NewRecord) -> ApiResult<NewRecord> {
+        self.encoder.conform(&mut record, None)?;
+        self.destination.check(&record)?;
+        Ok(record)
+    }
 }
 
 /// Reserves memory for `records`. The largest request takes half of the budget.
@@ -156,15 +197,46 @@ pub(crate) async fn send(caller: &Caller, records: Vec<NewRecord>) -> ApiResult<
     Ok(outcomes)
 }
 
-/// Writes the records and adds them to `written`. Fails unless all were written.
+/// Like [`send`], but writes each key where it already lies.
+async fn send_by_key(
+    caller: &Caller,
+    records: Vec<NewRecord>,
+    placement: &Placement,
+) -> ApiResult<Vec<Sent>> {
+    let mut placer = Placer::new(caller.admin().await?);
+    placer.cache = caller.state.key_samples.clone();
+    placement.partitioner.as_ref().map_or(Ok(()), |name| placer.use_partitioner(name))?;
+    let reserved = reserve(caller, &records)?;
+    let placed = tokio::time::timeout(LOOKUP_TIMEOUT, placer.place(records)).await.map_err(|_| {
+        ApiError::unavailable(format!(
+            "the keys follow no known partitioner, and were not found in {LOOKUP_TIMEOUT:?}: name \
+             their partitions, or use `ottla produce`"
+        ))
+    });
+    drop(reserved);
+    let Placed { records, repeats } = placed??;
+    let mut all = Vec::<Sent>::new();
+    for (index, outcome) in send(caller, records).await?.into_iter().enumerate() {
+        match (all.last_mut().filter(|_| repeats.contains(&index)), outcome) {
+            (Some(first), Ok(repeat)) => first.also.push(repeat.partition.partition),
+            (Some(first), failure) => first.outcome = failure,
+            (None, outcome) => all.push(Sent { outcome, also: Vec::new() }),
+        }
+    }
+    Ok(all)
+}
+
+/// Writes the records by key, and adds them to `written`. Fails unless all were written.
 pub(super) async fn send_all(
     caller: &Caller,
     records: Vec<NewRecord>,
+    placement: &Placement,
     written: &mut usize,
 ) -> ApiResult<()> {
-    let outcomes = send(caller, records).await?;
-    *written += outcomes.iter().flatten().count();
-    outcomes.into_iter().try_for_each(|outcome| outcome.map(drop))
+    let (sent, first) = (send_by_key(caller, records, placement).await?, *written + 1);
+    *written += sent.iter().filter(|it| it.outcome.is_ok()).count();
+    let mut numbered = sent.into_iter().zip(first..);
+    numbered.try_for_each(|(it, n)| it.outcome.map(drop).map_err(|it| it.at(format!("record {n}"))))
 }
 
 /// Tells the client what a failed request has changed.

@@ -20,7 +20,8 @@ use utoipa::ToSchema;
 
 use super::decode::{DataFormat, Decoder, Formats, decode_plain, message_name};
 use super::error::{Result, invalid};
-use super::review::Review;
+use super::review::{Review, foreign_id};
+use super::writer_schema::WriterSchema;
 
 /// JSON as it was sent, so that numbers of any size stay exact.
 pub type Json = Box<RawValue>;
@@ -110,6 +111,17 @@ impl Formatted {
     }
 }
 
+/// How a text relates to the bytes that came with it.
+#[derive(Clone, Copy, PartialEq)]
+enum Comparison {
+    /// The bytes count: there is no text that a schema could encode.
+    Opaque,
+    Equal,
+    Edited,
+    /// The text was decoded, but the bytes' schema id cannot do that here.
+    Undecodable,
+}
+
 /// Which schema encodes a key or a value.
 #[derive(Clone, PartialEq, Eq, Hash)]
 pub enum SchemaChoice {
@@ -125,7 +137,7 @@ pub enum SchemaChoice {
 pub struct Encoder {
     /// The topic of the records.
     pub topic: String,
-    /// The warnings about the records of a file.
+    /// The schemas of the topic, and the checks of its records.
     pub review: Review,
     budget: Option<Box<dyn Budget>>,
     decoder: Decoder,
@@ -147,7 +159,7 @@ impl Encoder {
     pub fn new(registry: Registry, topic: &str, budget: Option<Box<dyn Budget>>) -> Self {
         Self {
             topic: topic.to_owned(),
-            review: Review::new(registry.clone()),
+            review: Review::new(registry.clone(), topic),
             budget,
             decoder: Decoder::new(registry.clone(), Formats::default()),
             registry,
@@ -168,9 +180,42 @@ impl Encoder {
         Ok(NewRecord { topic: self.topic.clone(), partition, timestamp, key, value, headers })
     }
 
+    /// Encodes the text in `record` with the topic's schemas, and refuses what the review knows to
+    /// be wrong. `origin` is the topic that the record was read from.
+    pub fn conform(&mut self, record: &mut NewRecord, origin: Option<&str>) -> Result<()> {
+        record.timestamp.map_or(Ok(()), |ms| self.review.check_timestamp(ms))?;
+        for (part, bytes) in [(Part::Key, &mut record.key), (Part::Value, &mut record.value)] {
+            let Some(bytes) = bytes else { continue };
+            if let Some(framed) = framed(bytes, part, &record.headers) {
+                self.review.check_id(&framed, bytes.len(), part, origin)?;
+            } else if self.review.writer(part).is_some() {
+                *bytes = self.text(part, bytes)?;
+            } else {
+                self.review.note_plain(part, bytes);
+            }
+        }
+        Ok(())
+    }
+
+    /// Encodes `text` with the topic's schema, or copies it if there is none.
+    pub(super) fn text(&mut self, part: Part, text: &[u8]) -> Result<Bytes> {
+        match self.review.writer(part).cloned() {
+            Some(schema) => self.encode(&schema, part, text),
+            None => self.within_limit(|| Ok(text.to_vec())),
+        }
+    }
+
+    fn encode(&mut self, schema: &WriterSchema, part: Part, text: &[u8]) -> Result<Bytes> {
+        let bytes = self.review.encode(schema, part, text)?;
+        self.within_limit(|| Ok(bytes))
+    }
+
     fn header(&mut self, input: HeaderInput) -> Result<Header> {
         let HeaderInput { name, name_base64, value, value_base64 } = input;
+        // The topic's schema says nothing about headers.
+        let rules = std::mem::take(&mut self.review.value);
         let value = self.field(value, value_base64, Part::Value, &mut Vec::new());
+        self.review.value = rules;
         let value = value.map_err(|error| error.at(&name))?;
         let exact = name_base64.map(|it| encode_plain(it, DataFormat::Base64)).transpose()?;
         let unedited = exact.filter(|bytes| String::from_utf8_lossy(bytes) == name);
@@ -178,7 +223,7 @@ impl Encoder {
     }
 
     /// Encodes a key or a value. If its bytes are given too, an edit of the text is never ignored:
-    /// it is encoded with the same schema, or refused.
+    /// it is encoded, or refused.
     fn field(
         &mut self,
         json: Option<Json>,
@@ -232,15 +277,11 @@ impl Encoder {
         part: Part,
         headers: &mut Vec<Header>,
     ) -> Result<Bytes> {
+        let is_copy = data.base64.is_some();
         if let Some(exact) = data.base64.take() {
             let bytes = encode_plain(exact, DataFormat::Base64)?;
-            let framed = framed(&bytes, part, headers);
-            if !self.is_edited(&data, &bytes, framed)? {
+            if self.keeps_bytes(&mut data, &bytes, part, headers)? {
                 return Ok(bytes);
-            }
-            if let Some(framed) = framed.filter(|_| data.format.has_schema()) {
-                let schema = self.decoder.schema(data.schema_id.map_or(framed.id, SchemaId::Id))?;
-                data.message = data.message.or_else(|| message_name(&schema, &framed));
             }
         }
         if data.truncated {
@@ -249,44 +290,95 @@ impl Encoder {
         if !data.format.has_schema() {
             return encode_plain(data.text, data.format);
         }
-        let subject = data.subject.unwrap_or_else(|| part.subject(&self.topic));
-        let choice = data.schema_id.map_or(SchemaChoice::Version(subject, None), SchemaChoice::Id);
-        let ((id, schema), message) = (self.schema(choice)?, data.message.as_deref());
         // Readers prefer this header to the prefix, which they would then take for data.
         headers.retain(|header| header.key != part.header());
-        self.within_limit(|| schema.encode_text(id, &data.text, JsonStyle::Plain, message))
+        let Formatted { text, schema_id, subject, message, .. } = data;
+        let own = self.review.writer(part).cloned();
+        let own = own.map(|it| WriterSchema { message: message.clone().or(it.message), ..it });
+        let choice = match (schema_id, subject, &own) {
+            (Some(id), ..) if self.review.vouch(part, id.into())? => SchemaChoice::Id(id),
+            (None, Some(subject), _) => SchemaChoice::Version(subject, None),
+            (.., Some(own)) => return self.encode(own, part, text.as_bytes()),
+            (.., None) => SchemaChoice::Version(part.subject(&self.topic), None),
+        };
+        let (id, schema) = self.schema(choice)?;
+        self.review.vouch(part, id.into())?;
+        let encoded = self.encode(&WriterSchema { id, schema, message }, part, text.as_bytes());
+        match own.filter(|it| is_copy && encoded.is_err() && it.id != id) {
+            // The edit may have added a field of a newer version.
+            Some(own) => self.encode(&own, part, text.as_bytes()),
+            None => encoded,
+        }
     }
 
-    /// Whether the text or the id differs from the bytes that came with it. Bytes that cannot be
-    /// decoded, as when records are moved before their schemas, count as unchanged.
-    fn is_edited(
+    /// Whether to write the `bytes` that came with `data`. If not, `data` learns from them which
+    /// Protobuf message its text is.
+    fn keeps_bytes(
+        &mut self,
+        data: &mut Formatted,
+        bytes: &[u8],
+        part: Part,
+        headers: &[Header],
+    ) -> Result<bool> {
+        let framed = framed(bytes, part, headers);
+        let comparison = self.compare(data, bytes, framed)?;
+        let Some(framed) = framed.filter(|_| data.format.has_schema()) else {
+            return Ok(comparison != Comparison::Edited);
+        };
+        let id = data.schema_id.map_or(framed.id, SchemaId::Id);
+        let own = self.review.writer(part).map(|it| Arc::clone(&it.schema));
+        let schema = match (comparison, own) {
+            (Comparison::Opaque, _) => return Ok(true),
+            (Comparison::Equal, _) if self.review.vouch(part, id)? => return Ok(true),
+            (Comparison::Undecodable, None) if !self.review.heeds_schema => return Ok(true),
+            (Comparison::Undecodable, None) => {
+                return Err(foreign_id(part, id, "is missing here or does not fit"));
+            }
+            (Comparison::Undecodable, Some(own)) => {
+                data.schema_id = None;
+                own
+            }
+            (Comparison::Edited, Some(own)) if !self.review.vouch(part, id)? => own,
+            _ => self.decoder.schema(id)?,
+        };
+        data.message = data.message.take().or_else(|| message_name(&schema, &framed));
+        Ok(false)
+    }
+
+    /// Compares the text and the id of `data` with the bytes that came with it.
+    fn compare(
         &self,
         data: &Formatted,
         bytes: &[u8],
         framed: Option<Framed<'_>>,
-    ) -> Result<bool> {
+    ) -> Result<Comparison> {
+        let edited_if = |is_so| Ok(if is_so { Comparison::Edited } else { Comparison::Equal });
         if data.truncated || data.text.is_empty() || data.format == DataFormat::Internal {
-            return Ok(false);
+            return Ok(Comparison::Opaque);
         }
         if !data.format.has_schema() {
-            return Ok(decode_plain(bytes, data.format).is_ok_and(|it| it.text != data.text));
+            return edited_if(
+                decode_plain(bytes, data.format).is_ok_and(|it| it.text != data.text),
+            );
         }
-        let Some(framed) = framed else { return Ok(false) };
+        let Some(framed) = framed else { return Ok(Comparison::Opaque) };
         if matches!((framed.id, data.schema_id), (SchemaId::Id(old), Some(new)) if old != new) {
-            return Ok(true);
+            return Ok(Comparison::Edited);
         }
         let schema = match self.decoder.schema(framed.id) {
             Ok(schema) => schema,
             Err(error) if error.is_server_error() => return Err(error),
-            Err(_) => return Ok(false),
+            Err(_) => return Ok(Comparison::Undecodable),
         };
-        let Ok(decoded) = schema.decode(&framed, JsonStyle::Plain) else { return Ok(false) };
+        let Ok(decoded) = schema.decode(&framed, JsonStyle::Plain) else {
+            return Ok(Comparison::Undecodable);
+        };
         // Protobuf's maps are printed in any order.
         let is_reordered = || {
             let tree = |text: &str| parse_value(text.as_bytes());
             schema.format() == Format::Protobuf && tree(&decoded) == tree(&data.text)
         };
-        Ok(decoded != data.text && !is_reordered())
+        edited_if(decoded != data.text && !is_reordered())
     }
 
     /// Counts what `encode` returns against the budget, because a schema's defaults or a table's

@@ -2,29 +2,40 @@
 
 use std::collections::BTreeMap;
 use std::io::{BufRead, BufReader, Cursor, Read};
-use std::sync::Arc;
 
 use bytes::Bytes;
 use ottla_client::NewRecord;
-use ottla_schema::{FieldKind, Framed, JsonStyle, Part, Schema, check_memory, json_memory};
+use ottla_schema::{FieldKind, Part, check_memory, json_memory};
 use ottla_wire::record::EXPECTED_OFFSET_HEADER;
 use serde::Deserialize;
 use serde::de::IgnoredAny;
 use serde_json::json;
 use serde_json::value::RawValue;
 
+use super::cells::{CellFormat, literal, whole};
 use super::encode::{Encoder, RecordInput};
 use super::error::{Error, Result, invalid};
+use super::header_row::normalized;
 use super::json_array::read_items;
 use super::json_line::is_printed_record;
-use super::object_table::{ObjectColumns, listed, literal};
+use super::object_table::{ObjectColumns, listed};
 use super::record_table::RecordColumns;
 use super::rows::Row;
 use super::table::Table;
 use super::text::{BUFFER_BYTES, as_utf8, not_utf8};
 
-/// The JSON of a binary record can have seven times its size.
-const MAX_LINE_BYTES: u64 = 256 << 20;
+/// The longest line of input for records of up to `max_record_bytes`. The JSON of a binary record
+/// can have seven times its size, and that of a small one with a schema far more.
+#[must_use]
+pub fn max_line_bytes(max_record_bytes: usize) -> usize {
+    max_record_bytes.saturating_mul(8).max(32 << 20)
+}
+
+/// The error for a line or an item beyond [`max_line_bytes`].
+#[must_use]
+pub fn too_long(what: &str, max_bytes: usize) -> String {
+    format!("{what} is longer than {} MiB, the limit for this max.request.size", max_bytes >> 20)
+}
 
 /// What a file holds.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -34,38 +45,12 @@ pub enum InputFormat {
     Records,
     /// A JSON value on each line, which is stored as it is written.
     Values,
+    /// Records if the first line is one, and otherwise values.
+    RecordsOrValues,
     /// One JSON array, whose items are values.
     Array,
     /// A table with a header row.
     Csv,
-}
-
-/// A schema that encodes JSON keys or values.
-#[derive(Clone)]
-pub struct WriterSchema {
-    /// Its id in the registry.
-    pub id: i32,
-    /// The parsed schema.
-    pub schema: Arc<Schema>,
-    /// The name of a Protobuf message other than the first.
-    pub message: Option<String>,
-}
-
-impl WriterSchema {
-    /// Fails unless `json` is JSON that matches the schema.
-    pub fn encode(&self, json: &[u8], part: Part) -> Result<Vec<u8>> {
-        let json =
-            str::from_utf8(json).map_err(|it| invalid(format!("the {part} is not JSON: {it}")))?;
-        let bytes =
-            self.schema.encode_text(self.id, json, JsonStyle::Plain, self.message.as_deref());
-        bytes.map_err(|error| invalid(format!("invalid {part}: {error}")))
-    }
-
-    /// A warning if `encoded`, a result of [`Self::encode`], has a time in the wrong unit.
-    #[must_use]
-    pub fn time_warning(&self, encoded: &[u8]) -> Option<String> {
-        Some(self.schema.implausible_time(&Framed::parse(encoded, None)?)?.to_string())
-    }
 }
 
 /// How a file becomes records.
@@ -82,10 +67,10 @@ pub struct Import {
     pub key_field: Option<String>,
     /// The line of a table's header, from 1; by default, it is looked for.
     pub header_line: Option<usize>,
-    /// Encodes the keys.
-    pub key_schema: Option<WriterSchema>,
-    /// Encodes the values, and gives the columns of a table their types.
-    pub value_schema: Option<WriterSchema>,
+    /// How a table writes its numbers and dates.
+    pub cells: CellFormat,
+    /// The producer's limit on a record, from which that on a line follows.
+    pub max_record_bytes: usize,
     /// Whether records keep their partitions, instead of being placed by key.
     pub keep_partitions: bool,
     /// Whether records keep their timestamps; by default, those in JSON or from an export do.
@@ -107,6 +92,7 @@ impl Import {
         encoder: &mut Encoder,
         sink: &mut Sink<'_>,
     ) -> Result<Vec<String>> {
+        encoder.review.checks_any_id = true;
         let mut text = as_utf8(file, self.encoding.as_deref()).map_err(invalid)?;
         let mut notes = match self.format {
             InputFormat::Csv => {
@@ -116,9 +102,9 @@ impl Import {
                 skipped.into_iter().chain(self.read_table(table, encoder, sink)?).collect()
             }
             InputFormat::Array => self.read_array(&mut text, encoder, sink).map(|()| Vec::new())?,
-            InputFormat::Records | InputFormat::Values => self.read_lines(text, encoder, sink)?,
+            _ => self.read_lines(text, encoder, sink)?,
         };
-        notes.append(&mut encoder.review.kept);
+        notes.extend(encoder.review.take_notes());
         Ok(notes)
     }
 
@@ -130,46 +116,75 @@ impl Import {
     ) -> Result<Vec<String>> {
         let mut text = BufReader::with_capacity(BUFFER_BYTES, text);
         let mut bytes = Vec::new();
-        let mut is_first = true;
+        let limit = max_line_bytes(self.max_record_bytes);
+        // The first line that is not blank decides.
+        let mut holds_records = None;
         for number in 1.. {
             bytes.clear();
-            let length = text.by_ref().take(MAX_LINE_BYTES).read_until(b'\n', &mut bytes);
-            match length.map_err(invalid).map_err(at_line(number))? as u64 {
+            let length = text.by_ref().take(limit as u64).read_until(b'\n', &mut bytes);
+            match length.map_err(invalid).map_err(at_line(number))? {
                 0 => break,
-                _ if is_first && self.begins_array(&bytes, &mut text, encoder) => {
+                _ if holds_records.is_none() && self.begins_array(&bytes, &mut text, encoder) => {
                     // The parser counts lines too.
                     let skipped = std::io::repeat(b'\n').take(number as u64 - 1);
                     let mut text = skipped.chain(Cursor::new(bytes)).chain(text);
                     self.read_array(&mut text, encoder, sink)?;
                     return Ok(vec!["Each item of the JSON array is a value.".to_owned()]);
                 }
-                MAX_LINE_BYTES => return Err(invalid(format!("line {number} is too long"))),
+                length if length == limit => {
+                    return Err(invalid(too_long(&format!("line {number}"), limit)));
+                }
                 _ => {}
             }
             let line = str::from_utf8(&bytes).map_err(|_| invalid(not_utf8(number)))?;
             let line = line.trim_end_matches(['\r', '\n']);
-            let record = match self.format {
-                _ if line.trim().is_empty() => continue,
-                InputFormat::Records => self.record_of_line(line, encoder),
-                _ if number == 1 && self.key_field.is_none() && is_printed_record(&bytes) => {
-                    Err(invalid("this is a whole record, not a value: use the format records"))
-                }
-                _ if line.trim() == "{" => Err(invalid(
+            if line.trim().is_empty() {
+                continue;
+            }
+            let is_record = holds_records.map_or_else(|| self.holds_records(line), Ok);
+            let record = match *holds_records.insert(is_record.map_err(at_line(number))?) {
+                true => self.record_of_line(line, encoder),
+                false if line.trim() == "{" => Err(invalid(
                     "an object spans several lines: put it on one with `jq -c .`, or take the \
                      items of an array in it with `jq -c '.NAME[]'`",
                 )),
-                _ => self.record_of_value(line, encoder),
+                false => self.record_of_value(line, encoder),
             };
             record.and_then(&mut *sink).map_err(at_line(number))?;
-            is_first = false;
         }
-        Ok(Vec::new())
+        let is_guessed = self.format == InputFormat::RecordsOrValues && self.key_field.is_none();
+        let note = (is_guessed && holds_records == Some(false)).then_some("Each line is a value.");
+        Ok(Vec::from_iter(note.map(str::to_owned)))
+    }
+
+    /// Whether a file that begins with `line` holds whole records, and not values.
+    fn holds_records(&self, line: &str) -> Result<bool> {
+        let has_key_field = self.key_field.is_some();
+        match self.format {
+            InputFormat::Records => self.check_key_of_records().map(|()| true),
+            InputFormat::RecordsOrValues if !has_key_field => {
+                Ok(line.trim_start().starts_with('{') && parse_line::<RecordInput>(line).is_ok())
+            }
+            _ if !is_printed_record(line.as_bytes()) => Ok(false),
+            _ if has_key_field => self.check_key_of_records().map(|()| true),
+            _ => Err(invalid("this is a whole record, not a value: use the format records")),
+        }
+    }
+
+    /// Fails if whole records are to get other keys than their own.
+    pub(super) fn check_key_of_records(&self) -> Result<()> {
+        match self.key_field.as_ref().filter(|it| normalized(it) != "key") {
+            Some(name) => Err(invalid(format!(
+                "these are whole records, which have their keys: leave out the key field {name:.40}"
+            ))),
+            None => Ok(()),
+        }
     }
 
     /// Whether the first line of JSON values begins an array that cannot be one of them.
     fn begins_array(&self, line: &[u8], rest: &mut dyn BufRead, encoder: &mut Encoder) -> bool {
         let items = line.trim_ascii_start().strip_prefix(b"[");
-        let Some(items) = items.filter(|_| self.format == InputFormat::Values) else {
+        let Some(items) = items.filter(|_| self.format != InputFormat::Records) else {
             return false;
         };
         let continues = serde_json::from_slice::<IgnoredAny>(line).is_err_and(|it| it.is_eof());
@@ -191,7 +206,8 @@ impl Import {
         encoder: &mut Encoder,
         sink: &mut Sink<'_>,
     ) -> Result<()> {
-        read_items(text, &mut |item| sink(self.record_of_value(item, encoder)?))
+        let limit = max_line_bytes(self.max_record_bytes);
+        read_items(text, limit, &mut |item| sink(self.record_of_value(item, encoder)?))
     }
 
     fn read_table(
@@ -204,10 +220,12 @@ impl Import {
             return Ok(Vec::new());
         }
         let line = table.header_line;
-        if let Some(columns) = RecordColumns::of(&table.columns, self).map_err(at_line(line))? {
+        let schema = encoder.review.writer(Part::Value).cloned();
+        let parts = RecordColumns::of(&table.columns, self, schema.as_ref());
+        if let Some(columns) = parts.map_err(at_line(line))? {
             while let Some(row) = table.next_row().map_err(invalid)? {
-                let record = columns.record(row, encoder).and_then(|it| self.copy_of(it, encoder));
-                let record = record.inspect(|it| self.check_ids(it, None, encoder));
+                let record = columns.record(row, encoder);
+                let record = record.and_then(|it| self.copy_of(it, None, encoder));
                 record.and_then(&mut *sink).map_err(at_line(row.line))?;
             }
             return Ok(Vec::from_iter(columns.note()));
@@ -215,7 +233,8 @@ impl Import {
         if let Some(doubt) = table.doubt.take() {
             encoder.review.warn("header", &doubt.map_err(invalid)?);
         }
-        let mut columns = ObjectColumns::of(&table.columns, self).map_err(at_line(line))?;
+        let columns = ObjectColumns::of(&table.columns, self, schema.as_ref());
+        let mut columns = columns.map_err(at_line(line))?;
         while let Some(row) = table.next_row().map_err(invalid)? {
             let record = self.record_of_row(row, &mut columns, encoder);
             record.and_then(&mut *sink).map_err(at_line(row.line))?;
@@ -228,57 +247,53 @@ impl Import {
             return Err(invalid("expected a JSON object; a table needs the format csv"));
         }
         let mut input: RecordInput = parse_line(line)?;
-        // An export has an object with the decoded text, which must match the bytes.
-        let is_export = input.value.as_ref().is_some_and(|it| it.get().starts_with('{'));
-        let origin = input.topic.take().or_else(|| (!is_export).then(String::new));
-        let record = self.copy_of(encoder.record(input)?, encoder)?;
-        self.check_ids(&record, origin.as_deref(), encoder);
-        Ok(record)
+        let origin = input.topic.take();
+        self.copy_of(encoder.record(input)?, origin.as_deref(), encoder)
     }
 
-    /// Reviews the schema ids that came with a record.
-    fn check_ids(&self, record: &NewRecord, origin: Option<&str>, encoder: &mut Encoder) {
-        for (part, schema) in [(Part::Key, &self.key_schema), (Part::Value, &self.value_schema)] {
-            if schema.is_none() {
-                encoder.review.check_id(record, part, origin);
-            }
-        }
-    }
-
-    /// Applies the options to a record that the file has given whole.
-    fn copy_of(&self, mut record: NewRecord, encoder: &mut Encoder) -> Result<NewRecord> {
+    /// Applies the options to a record that the file has given whole, from the topic `origin`.
+    fn copy_of(
+        &self,
+        mut record: NewRecord,
+        origin: Option<&str>,
+        encoder: &mut Encoder,
+    ) -> Result<NewRecord> {
         record.partition.take_if(|_| !self.keep_partitions);
         record.timestamp.take_if(|_| self.keep_timestamps == Some(false));
-        if let Some(ms) = record.timestamp {
-            encoder.review.check_timestamp(ms);
-        }
         // The condition of the original write would make the broker refuse the copy.
         record.headers.retain(|header| header.key != EXPECTED_OFFSET_HEADER);
-        if let (Some(schema), Some(key)) = (&self.key_schema, &mut record.key) {
-            *key = schema.encode(key, Part::Key)?.into();
-        }
-        if let (Some(_), Some(value)) = (&self.value_schema, &mut record.value) {
-            *value = self.value(value, encoder)?;
-        }
+        encoder.conform(&mut record, origin)?;
         Ok(record)
     }
 
     fn record_of_value(&self, line: &str, encoder: &mut Encoder) -> Result<NewRecord> {
         parse_line::<IgnoredAny>(line).map_err(|error| {
-            invalid(format!("{error}; each line must be JSON, and a table needs the format csv"))
+            match line.trim_start().starts_with('{') {
+                true => error,
+                false => invalid(format!(
+                    "{error}; each line must be JSON, and a table needs the format csv"
+                )),
+            }
         })?;
-        let field = self.key_field.as_ref().map(|path| {
-            check_memory(json_memory(line.as_bytes())).map_err(invalid)?;
-            field_at(line, path).ok_or_else(|| invalid(format!("it has no field {path}")))
-        });
-        let key = match (field.transpose()?, &self.key_schema) {
-            (None | Some("null"), _) => None,
-            (Some(json), Some(schema)) => Some(self.encoded_key(json, schema)?),
-            (Some(json), None) if json.starts_with('"') => Some(parse_line::<String>(json)?.into()),
-            (Some(json), None) => Some(json.to_owned().into()),
-        };
-        let value = Some(self.value(line.as_bytes(), encoder)?);
+        let key = self.key_field.as_ref().map(|path| self.key_of_value(line, path, encoder));
+        let key = key.transpose()?.flatten();
+        let value = Some(encoder.text(Part::Value, line.as_bytes())?);
         Ok(NewRecord { topic: encoder.topic.clone(), key, value, ..NewRecord::default() })
+    }
+
+    fn key_of_value(&self, line: &str, path: &str, encoder: &mut Encoder) -> Result<Option<Bytes>> {
+        check_memory(json_memory(line.as_bytes())).map_err(invalid)?;
+        let json =
+            field_at(line, path).ok_or_else(|| invalid(format!("it has no field {path}")))?;
+        let declared = encoder.review.writer(Part::Value).and_then(|it| it.field_type(path));
+        let is_integer = declared.is_some_and(|it| it.kind == FieldKind::Integer);
+        Ok(Some(match json {
+            "null" => return Ok(None),
+            _ if encoder.review.writer(Part::Key).is_some() => self.encoded_key(json, encoder)?,
+            _ if json.starts_with('"') => parse_line::<String>(json)?.into(),
+            _ if is_integer => whole(json).to_owned().into(),
+            _ => json.to_owned().into(),
+        }))
     }
 
     fn record_of_row(
@@ -287,44 +302,45 @@ impl Import {
         columns: &mut ObjectColumns,
         encoder: &mut Encoder,
     ) -> Result<NewRecord> {
-        let key = columns.key(row).map(|cell| match &self.key_schema {
-            Some(schema) => self.encoded_key(&json!(cell).to_string(), schema).or_else(|error| {
-                self.encoded_key(literal(cell, FieldKind::Integer).ok_or(error)?, schema)
+        let key = columns.key(row)?.map(|cell| match encoder.review.writer(Part::Key) {
+            Some(_) => self.encoded_key(&json!(cell).to_string(), encoder).or_else(|error| {
+                self.encoded_key(literal(&cell, FieldKind::Integer).ok_or(error)?, encoder)
             }),
-            None => Ok(Bytes::copy_from_slice(cell.as_bytes())),
+            None => Ok(cell.into_owned().into()),
         });
         let key = key.transpose()?;
-        let value = Some(self.value(columns.object(row), encoder)?);
-        Ok(NewRecord { topic: encoder.topic.clone(), key, value, ..NewRecord::default() })
+        let value = encoder.text(Part::Value, columns.object(row)?).map_err(|mut error| {
+            error.message.extend(columns.advice(row).map(|advice| format!("; {advice}")));
+            error
+        });
+        let (topic, value) = (encoder.topic.clone(), Some(value?));
+        Ok(NewRecord { topic, key, value, ..NewRecord::default() })
     }
 
     /// Encodes the key field alone, or within an object if the schema has a field of its name.
-    fn encoded_key(&self, json: &str, schema: &WriterSchema) -> Result<Bytes> {
+    fn encoded_key(&self, json: &str, encoder: &mut Encoder) -> Result<Bytes> {
         let name = self.key_field.as_deref().and_then(|it| it.rsplit('.').next()).unwrap_or("key");
-        let json = match schema.schema.field_type(name, schema.message.as_deref()) {
-            Some(_) => &format!("{{{}:{json}}}", json!(name)),
+        let json = match encoder.review.writer(Part::Key).and_then(|it| it.field_for(name)) {
+            Some(field) => &format!("{{{}:{json}}}", json!(field)),
             None => json,
         };
-        schema.encode(json.as_bytes(), Part::Key).map(Bytes::from)
-    }
-
-    fn value(&self, json: &[u8], encoder: &mut Encoder) -> Result<Bytes> {
-        let bytes = match &self.value_schema {
-            Some(schema) => schema.encode(json, Part::Value)?,
-            None => json.to_vec(),
-        };
-        if let Some(warning) = self.value_schema.as_ref().and_then(|it| it.time_warning(&bytes)) {
-            // The path of the field precedes the colon.
-            encoder.review.warn(warning.split(':').next().unwrap_or_default(), &warning);
-        }
-        encoder.within_limit(|| Ok(bytes))
+        encoder.text(Part::Key, json.as_bytes())
     }
 }
 
 /// The parser sees one line at a time, so its own line number would mislead.
 fn parse_line<'a, T: Deserialize<'a>>(line: &'a str) -> Result<T> {
-    serde_json::from_str(line)
-        .map_err(|error| invalid(error.to_string().replace(" at line 1 column ", " at column ")))
+    serde_json::from_str(line).map_err(|error| {
+        let cause = error.to_string().replace(" at line 1 column ", " at column ");
+        let rest = line.get(error.column().saturating_sub(1)..).unwrap_or_default();
+        invalid(match ["NaN", "Infinity"].into_iter().find(|it| rest.starts_with(it)) {
+            Some(word) => format!(
+                "{cause}: JSON has no {word}, although Python writes it; use null, or the string \
+                 \"{word}\" for a field of a schema"
+            ),
+            None => cause,
+        })
+    })
 }
 
 /// The JSON of a field, as it is written. A name with dots takes precedence over a nested field.

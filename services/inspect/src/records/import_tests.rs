@@ -1,11 +1,13 @@
 //! Tests that a file gives exactly its records, or an error with the line and the cause.
 
+use std::sync::Arc;
+
 use ottla_client::{ConsumerRecord, Header};
-use ottla_registry::{Definition, Format, Framed, Registry};
+use ottla_registry::{Definition, Format, Framed, JsonStyle, Registry, Schema};
 use ottla_wire::base::{LeaderEpoch, Offset};
 use ottla_wire::record::TimestampType;
 
-use super::super::{Decoder, Detail, Formats, write_json_line};
+use super::super::{Decoder, Detail, Formats, WriterSchema, write_json_line};
 use super::*;
 
 /// A registry that no test asks.
@@ -13,9 +15,13 @@ fn registry() -> Registry {
     Registry::remote("http://127.0.0.1:0").unwrap()
 }
 
-fn records(import: &Import, mut file: &[u8]) -> Result<Vec<NewRecord>> {
+fn records(import: &Import, file: &[u8]) -> Result<Vec<NewRecord>> {
+    encoded(import, file, &mut Encoder::new(registry(), "t", None))
+}
+
+fn encoded(import: &Import, mut file: &[u8], encoder: &mut Encoder) -> Result<Vec<NewRecord>> {
     let mut found = Vec::new();
-    import.read(&mut file, &mut Encoder::new(registry(), "t", None), &mut |record| {
+    import.read(&mut file, encoder, &mut |record| {
         found.push(record);
         Ok(())
     })?;
@@ -29,6 +35,22 @@ fn texts(import: &Import, file: impl AsRef<[u8]>) -> Vec<String> {
         let headers = record.headers.into_iter().map(|it| (Some(it.key), it.value));
         let pairs = [(record.key, record.value)].into_iter().chain(headers);
         pairs.map(|it| format!("{}={}", text(it.0), text(it.1))).collect::<Vec<_>>().join(" ")
+    });
+    texts.collect()
+}
+
+/// Loads `file` with a schema for its values, and returns the records as `key=value` in JSON.
+fn typed(import: &Import, format: Format, schema: &str, file: &str) -> Result<Vec<String>> {
+    let schema = Arc::new(Schema::parse(Definition::new(format, schema), &[]).map_err(invalid)?);
+    let mut encoder = Encoder::new(registry(), "t", None);
+    encoder.review.heed(&[]);
+    let writer = WriterSchema { id: 1, schema: Arc::clone(&schema), message: None };
+    encoder.review.choose(Part::Value, writer)?;
+    let texts = encoded(import, file.as_bytes(), &mut encoder)?.into_iter().map(|record| {
+        let (key, value) = (record.key.unwrap_or_default(), record.value.unwrap_or_default());
+        let framed = Framed::parse(&value, None).ok_or_else(|| invalid("no schema id"))?;
+        let value = schema.decode(&framed, JsonStyle::Plain).map_err(invalid)?;
+        Ok(format!("{}={value}", String::from_utf8_lossy(&key)))
     });
     texts.collect()
 }
@@ -218,17 +240,84 @@ async fn the_items_of_an_array_are_values() {
 }
 
 #[tokio::test]
-async fn an_implausible_time_loads_with_one_warning() {
+async fn a_time_in_another_unit_is_an_obstacle() {
     let avro = r#"{"type": "record", "name": "R", "fields": [
         {"name": "on", "type": {"type": "int", "logicalType": "date"}}]}"#;
-    let schema = Arc::new(Schema::parse(Definition::new(Format::Avro, avro), &[]).unwrap());
-    let import =
-        Import { value_schema: Some(WriterSchema { id: 1, schema, message: None }), ..csv() };
-    assert_eq!(notes(&import, "on\n2026-01-31\n20484").len(), 1);
-    let found = notes(&import, "on\n46053\n20260131");
-    assert!(matches!(&found[..], [_, it] if it.contains("on: 46053 means 2096-")), "{found:?}");
-    let found = notes(&Import::default(), r#"{"timestamp": 1798911471, "value": "a"}"#);
-    assert!(found[0].contains("means 1970-01-21"), "{found:?}");
+    let load = |import: &Import, file| typed(import, Format::Avro, avro, file);
+    assert_eq!(load(&csv(), "on\n2026-01-31\n20484").unwrap(), [r#"={"on":20484}"#; 2]);
+    let record = r#"{"timestamp": 1798911471, "value": {"on": 1}}"#;
+    for (import, file, time) in
+        [(csv(), "on\n46053", "2096-"), (Import::default(), record, "1970-01-21")]
+    {
+        let error = load(&import, file).unwrap_err().to_string();
+        assert!(error.contains(time) && error.ends_with("[time]"), "{error}");
+    }
+}
+
+#[tokio::test]
+async fn a_european_table_fits_a_schema_with_two_options() {
+    let avro = r#"{"type": "record", "name": "R", "fields": [{"name": "id", "type": "int"},
+        {"name": "netPrice", "type": "double"}, {"name": "note", "type": "string"},
+        {"name": "at", "type": {"type": "long", "logicalType": "timestamp-millis"}}]}"#;
+    let protobuf = r#"syntax = "proto3"; import "google/protobuf/timestamp.proto"; message R {
+        int32 id = 1; double netPrice = 2; string note = 3; google.protobuf.Timestamp at = 4; }"#;
+    let json = r#"{"properties": {"id": {"type": "integer"}, "netPrice": {"type": "number"},
+        "note": {"type": "string"}, "at": {"type": "string", "format": "date-time"}}}"#;
+    let table = |row: &str| format!("ID;Net price;NOTE;At\n{row}");
+    let plain = Import { key_field: Some("id".into()), ..csv() };
+    let cells = CellFormat { has_decimal_comma: true, date: Some("%d.%m.%Y".into()) };
+    let european = Import { cells, key_field: Some("id".into()), ..csv() };
+    for (format, text) in [(Format::Avro, avro), (Format::Protobuf, protobuf), (Format::Json, json)]
+    {
+        let load = |import, row| typed(import, format, text, &table(row));
+        let expected = load(&plain, "1001;1234.5;1,5;2027-02-01T09:05:00Z").unwrap();
+        assert!(expected[0].starts_with("1001=") && expected[0].contains(r#""note":"1,5""#));
+        assert_eq!(load(&european, "1.001;1.234,5;1,5;1.2.2027 9:05").unwrap(), expected);
+        let from_pandas = load(&plain, "1001.0;1.5;a;2027-02-01T09:05:00Z").unwrap();
+        assert!(from_pandas[0].starts_with("1001="), "{from_pandas:?}");
+        for (import, row, cause) in [
+            (&plain, "1;1,5;a;2027-02-01T09:05:00Z", "--decimal-comma"),
+            (&european, "1;1.5;a;01.02.2027", "has a decimal point"),
+        ] {
+            let error = load(import, row).unwrap_err();
+            assert!(error.message.contains(cause), "{format}: {error}");
+        }
+    }
+    for (import, row) in [(&plain, "1;2;a;01.02.2027"), (&european, "1;2;a;01.02.27")] {
+        let error = typed(import, Format::Avro, avro, &table(row)).unwrap_err();
+        assert!(error.message.contains("--date-format"), "{error}");
+    }
+    let cells = CellFormat { date: Some("dd.MM.yyyy".into()), ..CellFormat::default() };
+    let error = typed(&Import { cells, ..csv() }, Format::Avro, avro, &table("")).unwrap_err();
+    assert!(error.message.contains("strftime"), "{error}");
+    assert!(records(&european, b"id\n1").unwrap_err().message.contains("needs a schema"));
+}
+
+#[tokio::test]
+async fn the_first_line_tells_records_from_values() {
+    let either = |key: Option<&str>| Import {
+        format: InputFormat::RecordsOrValues,
+        key_field: key.map(str::to_owned),
+        ..Import::default()
+    };
+    let printed = r#"{"partition":0,"offset":"1","timestamp":5,"key":"k","value":"v"}"#;
+    assert_eq!(texts(&either(None), r#"{"id":1}"#), [r#"={"id":1}"#]);
+    assert_eq!(texts(&either(None), r#"{"key":"k","value":"v"}"#), ["k=v"]);
+    let exported = "partition,offset,key,value,value_format\n0,1,k,v,text";
+    for (format, file) in [(InputFormat::RecordsOrValues, printed), (InputFormat::Csv, exported)] {
+        assert_eq!(texts(&Import { format, ..either(Some("key")) }, file), ["k=v"]);
+        let refused = records(&Import { format, ..either(Some("offset")) }, file.as_bytes());
+        assert!(refused.unwrap_err().message.contains("whole records"));
+    }
+    let error = records(&either(None), br#"{"a": NaN}"#).unwrap_err().message;
+    assert!(error.contains("JSON has no NaN") && !error.contains("csv"), "{error}");
+}
+
+#[tokio::test]
+async fn an_endless_line_is_refused_at_its_limit() {
+    let (mut endless, mut encoder) = (std::io::repeat(b'a'), Encoder::new(registry(), "t", None));
+    let error = Import::default().read(&mut endless, &mut encoder, &mut |_| Ok(())).unwrap_err();
+    assert!(error.message.starts_with("line 1 is longer than 32 MiB"), "{error}");
 }
 
 #[tokio::test]
@@ -240,16 +329,11 @@ async fn a_schema_gives_the_cells_their_types() {
         "id": {"type": "string"}, "n": {"$ref": "#/definitions/n"}, "ok": {"type": "boolean"}}}"##;
     for (format, text) in [(Format::Avro, avro), (Format::Protobuf, protobuf), (Format::Json, json)]
     {
-        let schema = Arc::new(Schema::parse(Definition::new(format, text), &[]).unwrap());
-        let writer = WriterSchema { id: 1, schema: Arc::clone(&schema), message: None };
-        let import = Import { value_schema: Some(writer), ..csv() };
-        let found = records(&import, b"id,n,ok\n12,3,TRUE\n007,,false").unwrap();
-        let framed = Framed::parse(found[0].value.as_ref().unwrap(), None).unwrap();
-        let decoded = schema.decode(&framed, JsonStyle::Plain).unwrap();
-        assert_eq!(decoded, r#"{"id":"12","n":3,"ok":true}"#);
+        let found = typed(&csv(), format, text, "id,n,ok\n12,3,TRUE\n007,,false").unwrap();
+        assert_eq!(found[0], r#"={"id":"12","n":3,"ok":true}"#);
         for doubtful in ["1.000", "1.2E+5", "1,5"] {
             let file = format!("id;n;ok\na;{doubtful};true");
-            assert!(records(&import, file.as_bytes()).is_err(), "{format}: {doubtful}");
+            assert!(typed(&csv(), format, text, &file).is_err(), "{format}: {doubtful}");
         }
     }
 }

@@ -10,17 +10,18 @@ use serde::de::{Error as _, SeqAccess, Visitor};
 use serde_json::value::RawValue;
 
 use super::error::{Error, Result, invalid};
+use super::import::too_long;
 use super::text::BUFFER_BYTES;
-
-const MAX_ITEM_BYTES: usize = 256 << 20;
 
 /// Passes each item to `each`, without the white space between its tokens.
 pub(super) fn read_items(
     text: &mut dyn Read,
+    max_bytes: usize,
     each: &mut dyn FnMut(&str) -> Result<()>,
 ) -> Result<()> {
     let item_bytes = Cell::new(0);
-    let text = BufReader::with_capacity(BUFFER_BYTES, Limited { text, item_bytes: &item_bytes });
+    let text = Limited { text, item_bytes: &item_bytes, max_bytes };
+    let text = BufReader::with_capacity(BUFFER_BYTES, text);
     let mut parser = serde_json::Deserializer::from_reader(text);
     let mut items = Items { each, item_bytes: &item_bytes, failure: None };
     let parsed = parser.deserialize_seq(&mut items).and_then(|()| parser.end());
@@ -59,12 +60,13 @@ impl<'de> Visitor<'de> for &mut Items<'_> {
 struct Limited<'a> {
     text: &'a mut dyn Read,
     item_bytes: &'a Cell<usize>,
+    max_bytes: usize,
 }
 
 impl Read for Limited<'_> {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
-        if self.item_bytes.get() > MAX_ITEM_BYTES {
-            return Err(io::Error::other("an item is too long"));
+        if self.item_bytes.get() > self.max_bytes {
+            return Err(io::Error::other(too_long("an item", self.max_bytes)));
         }
         let length = self.text.read(buffer)?;
         self.item_bytes.set(self.item_bytes.get() + length);

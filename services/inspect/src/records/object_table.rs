@@ -3,15 +3,18 @@
 //! A cell is a string unless a schema gives its field another type. Guessing would turn `007`
 //! into 7, and give one column different types in different rows.
 
+use std::borrow::Cow;
+
 use ottla_schema::{FieldKind, FieldType};
-use serde::de::IgnoredAny;
 use serde_json::json;
 
+use super::cells::{CellFormat, literal, whole};
 use super::error::{Result, invalid};
 use super::header_row::normalized;
 use super::import::Import;
 use super::rows::Row;
 use super::table::Column;
+use super::writer_schema::WriterSchema;
 
 struct Field {
     /// The name in JSON, and a colon.
@@ -23,12 +26,24 @@ struct Field {
 pub(super) struct ObjectColumns {
     fields: Vec<Field>,
     key_position: Option<usize>,
+    format: CellFormat,
     /// The object of the last row.
     json: Vec<u8>,
 }
 
 impl ObjectColumns {
-    pub(super) fn of(columns: &[Column], import: &Import) -> Result<Self> {
+    pub(super) fn of(
+        columns: &[Column],
+        import: &Import,
+        schema: Option<&WriterSchema>,
+    ) -> Result<Self> {
+        import.cells.check()?;
+        if schema.is_none() && import.cells != CellFormat::default() {
+            return Err(invalid(
+                "a decimal comma or a date format needs a schema, because all cells are strings \
+                 without one",
+            ));
+        }
         let position = |name: &str| {
             let exact = columns.iter().position(|it| it.name == name);
             exact.or_else(|| columns.iter().position(|it| normalized(&it.name) == normalized(name)))
@@ -41,35 +56,55 @@ impl ObjectColumns {
             None => position("value").and(position("key")),
         };
         let fields = columns.iter().map(|Column { name, is_named }| {
-            let schema = import.value_schema.as_ref();
-            let declared = schema.and_then(|it| it.schema.field_type(name, it.message.as_deref()));
+            let field = schema.and_then(|it| it.field_for(name));
+            // `ID` beside `id` is another column.
+            let field = field.filter(|field| columns.iter().all(|it| it.name != *field));
+            let name = field.as_ref().unwrap_or(name);
+            let declared = schema.and_then(|it| it.field_type(name));
             Field {
                 prefix: format!("{}:", json!(name)).into_bytes(),
                 is_named: *is_named,
                 declared: declared.unwrap_or_default(),
             }
         });
-        Ok(Self { fields: fields.collect(), key_position, json: Vec::new() })
+        let format = import.cells.clone();
+        Ok(Self { fields: fields.collect(), key_position, format, json: Vec::new() })
     }
 
-    /// The cell with the key, unless it is empty.
-    pub(super) fn key<'a>(&self, row: &'a Row) -> Option<&'a str> {
-        self.key_position.map(|position| row.cell(position)).filter(|cell| !cell.is_empty())
+    /// The cell with the key, unless it is empty. A whole number is written as in the value.
+    pub(super) fn key<'a>(&self, row: &'a Row) -> Result<Option<Cow<'a, str>>> {
+        let Some(position) = self.key_position else { return Ok(None) };
+        Ok(match (row.cell(position), self.fields[position].declared.kind) {
+            ("", _) => None,
+            (cell, kind @ FieldKind::Integer) => {
+                Some(whole(&self.format.standard(cell, kind)?).to_owned().into())
+            }
+            (cell, _) => Some(cell.into()),
+        })
     }
 
-    pub(super) fn object(&mut self, row: &Row) -> &[u8] {
+    /// The option that might make `row` fit the schema.
+    pub(super) fn advice(&self, row: &Row) -> Option<String> {
+        let mut cells = row.cells().zip(&self.fields);
+        cells.find_map(|(cell, field)| self.format.advice(cell, field.declared.kind))
+    }
+
+    pub(super) fn object(&mut self, row: &Row) -> Result<&[u8]> {
         self.json.clear();
         self.json.push(b'{');
         for (position, field) in self.fields.iter().enumerate() {
-            let cell = row.cell(position);
             let FieldType { kind, is_nullable } = field.declared;
+            let cell = match kind {
+                FieldKind::Text => row.cell(position).into(),
+                _ => self.format.standard(row.cell(position), kind)?,
+            };
             let literal = match kind {
                 _ if cell.is_empty() && !field.is_named => continue,
                 _ if cell.is_empty() && is_nullable => Some("null"),
                 FieldKind::Text => None,
                 // The schema supplies its default, or refuses the row.
                 _ if cell.is_empty() => continue,
-                _ => literal(cell.trim(), kind),
+                _ => literal(&cell, kind),
             };
             if self.json.len() > 1 {
                 self.json.push(b',');
@@ -78,22 +113,12 @@ impl ObjectColumns {
             match literal {
                 Some(literal) => self.json.extend_from_slice(literal.as_bytes()),
                 // Writing to a `Vec` cannot fail.
-                None => _ = serde_json::to_writer(&mut self.json, cell),
+                None => _ = serde_json::to_writer(&mut self.json, &cell),
             }
         }
         self.json.push(b'}');
-        &self.json
+        Ok(&self.json)
     }
-}
-
-/// The cell as JSON, if it is that. Any other goes to the schema as a string, such as a date.
-pub(super) fn literal(cell: &str, kind: FieldKind) -> Option<&str> {
-    // Spreadsheets round long numbers to 1.23E+11, and in many countries 1.000 is a thousand.
-    if kind == FieldKind::Integer && (cell.contains(['e', 'E']) || cell.ends_with(".000")) {
-        return None;
-    }
-    let boolean = ["true", "false"].into_iter().find(|it| it.eq_ignore_ascii_case(cell));
-    boolean.or_else(|| serde_json::from_str::<IgnoredAny>(cell).is_ok().then_some(cell))
 }
 
 /// The first names of the columns, for a message.

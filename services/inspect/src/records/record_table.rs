@@ -15,6 +15,7 @@ use super::header_row::normalized;
 use super::import::Import;
 use super::rows::Row;
 use super::table::Column;
+use super::writer_schema::WriterSchema;
 
 /// The columns of an export, in their order.
 pub const COLUMNS: [&str; 8] =
@@ -50,8 +51,8 @@ fn without_leading_escape(cell: &str) -> &str {
     cell.strip_prefix('\'').unwrap_or(cell)
 }
 
-/// The text and the format of a key or a value, such as `avro:7`. If the schema may encode the
-/// text to other bytes, the stored ones follow in base64, after another colon.
+/// The text and the format of a key or a value, such as `avro:7`. If the text may be encoded to
+/// other bytes, the stored ones follow in base64, after another colon.
 fn cells(data: Option<Data>) -> (String, String) {
     let Some(Data { format, text, schema_id, base64, .. }) = data else {
         return (String::new(), "null".to_owned());
@@ -60,7 +61,8 @@ fn cells(data: Option<Data>) -> (String, String) {
     let suffix = if without_leading_escape(&cell) == text { "" } else { INNER_ESCAPES };
     let name = format!("{format:?}{suffix}").to_ascii_lowercase();
     let id = schema_id.map(|id| id.to_string()).unwrap_or_default();
-    let bytes = base64.filter(|_| format.has_schema());
+    let is_lossy = format.has_schema() || text.contains(char::REPLACEMENT_CHARACTER);
+    let bytes = base64.filter(|_| is_lossy);
     let format = match bytes {
         Some(bytes) => format!("{name}:{id}:{bytes}"),
         None if id.is_empty() => name,
@@ -105,7 +107,11 @@ pub(super) struct RecordColumns {
 
 impl RecordColumns {
     /// Returns `None` for any other table, such as `sensor,value,unit` or `timestamp,value`.
-    pub(super) fn of(columns: &[Column], import: &Import) -> Result<Option<Self>> {
+    pub(super) fn of(
+        columns: &[Column],
+        import: &Import,
+        schema: Option<&WriterSchema>,
+    ) -> Result<Option<Self>> {
         let names: Vec<String> = columns.iter().map(|column| normalized(&column.name)).collect();
         let has = |name: &str| names.iter().any(|it| it == name);
         // An export may have lost its formats in a spreadsheet.
@@ -124,10 +130,12 @@ impl RecordColumns {
         // A row that became an object would lose the partition or timestamp that is to be kept.
         let has_kept_part = ["partition", "timestamp"].iter().any(|it| has(it) && is_wanted(it));
         let names_parts = has("key") || has_only_parts || has_kept_part;
-        let holds_records = is_export || names_parts && import.value_schema.is_none();
-        if !has("value") || !holds_records || import.key_field.is_some() {
+        let is_field = schema.is_some_and(|it| it.field_for("value").is_some());
+        let holds_records = is_export || names_parts && !is_field && import.key_field.is_none();
+        if !has("value") || !holds_records {
             return Ok(None);
         }
+        import.check_key_of_records()?;
         Self::locate(columns, is_wanted, is_export).map(Some)
     }
 

@@ -11,9 +11,10 @@ use ottla_config::DEFAULT_RETENTION_MS;
 use ottla_schema::iso_timestamp;
 use ottla_wire::codec::text;
 
-use crate::{Error, now_ms};
+use super::error::Error;
+use crate::now_ms;
 
-/// The name of the obstacle that [`Retention::check`] finds.
+/// The name of the obstacle that a record has already expired.
 pub const RETENTION: &str = "retention";
 
 /// How long the controller may take to validate a topic.
@@ -44,15 +45,18 @@ impl TargetSettings {
     }
 
     /// The value of a setting, if it is known.
-    #[must_use]
-    pub fn get(&self, key: &str) -> Option<&str> {
+    pub(super) fn get(&self, key: &str) -> Option<&str> {
         self.values.get(key).map(String::as_str)
+    }
+
+    /// Whether the topic is compacted, if that is known.
+    pub(super) fn is_compacted(&self) -> Option<bool> {
+        self.get("cleanup.policy").map(|it| it.contains("compact"))
     }
 
     /// The topic's retention as of now, or the default if it is unknown; `None` if no timestamp
     /// makes it delete a record.
-    #[must_use]
-    pub fn retention(&self, topic: &str) -> Option<Retention> {
+    pub(super) fn retention(&self, topic: &str) -> Option<Retention> {
         let known_ms: Option<i64> = self.get("retention.ms").and_then(|it| it.parse().ok());
         let limit_ms = known_ms.unwrap_or(DEFAULT_RETENTION_MS);
         let expires = limit_ms >= 0
@@ -96,23 +100,20 @@ async fn defaults(admin: &Admin, topic: &str) -> Option<BTreeMap<String, String>
 
 /// Which timestamps a topic keeps. It does not advance, so two passes over a file agree.
 #[derive(Debug)]
-pub struct Retention {
+pub(super) struct Retention {
     since_ms: i64,
     /// The limit and what to do about it, in words.
     reason: String,
 }
 
 impl Retention {
-    /// Checks that the topic would keep `record`.
-    ///
-    /// # Errors
-    /// It has already expired.
-    pub fn check(&self, record: &NewRecord) -> Result<(), Error> {
+    /// Fails if `record` has already expired.
+    pub(super) fn check(&self, record: &NewRecord) -> Result<(), Error> {
         let Self { since_ms, reason } = self;
         let expired = record.timestamp.filter(|it| (0..*since_ms).contains(it));
         let Some(time) = expired.and_then(iso_timestamp) else { return Ok(()) };
         let why = format!("its timestamp {time} is older than {reason}");
-        Err(Error::Obstacle { name: RETENTION, why })
+        Err(Error::obstacle(RETENTION, why))
     }
 }
 

@@ -1,56 +1,155 @@
-//! Warns of records that load, but probably do not mean what they were meant to.
+//! Holds records to the schemas of their topic, and refuses those that are known to be wrong.
 //!
-//! None is refused: each finding has an innocent cause too, such as records that are copied before
-//! their schemas.
+//! A topic has a schema if the subject `TOPIC-value` or `TOPIC-key` exists. Text is then encoded
+//! with its latest version, and bytes must name one of its versions. In other topics, a load checks
+//! the ids that its records bring along, because those may come from another registry.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::time::Duration;
 
-use ottla_client::NewRecord;
 use ottla_registry::{Framed, Part, Registry, RegistryError, SchemaId, api};
 use ottla_schema::iso_timestamp;
 use tokio::runtime::Handle;
 
-use super::encode::framed;
+use super::error::{Error, Result, invalid};
+use super::writer_schema::{TIME, WriterSchema};
+
+/// The name of the obstacle that readers would fail at a record, or see other fields.
+pub const SCHEMA: &str = "schema";
 
 const MAX_WARNINGS: usize = 10;
 /// Each id costs a round trip, and binary data can look like any number of them.
-const MAX_IDS: usize = 256;
+const MAX_IDS: usize = 1024;
+/// A larger id that the registry lacks is more likely binary data.
+const MAX_LIKELY_ID: i32 = 1 << 24;
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(10);
 /// The years 1973 to 2286 in Unix seconds. As milliseconds, they end in April 1970.
 const SECONDS: Range<i64> = 100_000_000..10_000_000_000;
 
-/// The warnings about one load.
+/// What applies to the keys or to the values.
+#[derive(Default)]
+pub(super) struct Rules {
+    /// The schema that the user has chosen, or else the topic's latest.
+    writer: Option<WriterSchema>,
+    is_chosen: bool,
+    has_encoded: bool,
+    /// The ids that need no further check.
+    checked: BTreeSet<SchemaId>,
+    /// Whether there was binary data without an id, so that other data may only seem to have one.
+    has_binary: bool,
+}
+
+/// The checks of one command or request. A new one makes none.
 pub struct Review {
     registry: Registry,
     runtime: Handle,
+    topic: String,
     /// Receives each warning at once, because a pipe may never end. Without it, they are kept.
     pub report: Option<fn(&str)>,
-    pub(super) kept: Vec<String>,
+    kept: Vec<String>,
     /// What the warnings so far were about.
-    subjects: BTreeSet<String>,
-    /// The ids that are checked, by the header of their part.
-    ids: BTreeMap<&'static str, BTreeSet<i32>>,
-    has_given_up: bool,
+    warned: BTreeSet<String>,
+    pub(super) heeds_schema: bool,
+    heeds_time: bool,
+    /// Whether ids are checked in a topic without a schema too.
+    pub(super) checks_any_id: bool,
+    key: Rules,
+    pub(super) value: Rules,
+    subjects: BTreeMap<i32, Vec<String>>,
+}
+
+/// What is wrong with a schema id.
+struct Finding {
+    text: String,
+    is_certain: bool,
 }
 
 impl Review {
-    pub(super) fn new(registry: Registry) -> Self {
+    pub(super) fn new(registry: Registry, topic: &str) -> Self {
         Self {
             registry,
             runtime: Handle::current(),
+            topic: topic.to_owned(),
             report: None,
             kept: Vec::new(),
-            subjects: BTreeSet::new(),
-            ids: BTreeMap::new(),
-            has_given_up: false,
+            warned: BTreeSet::new(),
+            heeds_schema: false,
+            heeds_time: false,
+            checks_any_id: false,
+            key: Rules::default(),
+            value: Rules::default(),
+            subjects: BTreeMap::new(),
         }
+    }
+
+    /// Turns on the checks of all obstacles but the `ignored`.
+    pub fn heed(&mut self, ignored: &[&str]) {
+        self.heeds_schema = !ignored.contains(&SCHEMA);
+        self.heeds_time = !ignored.contains(&TIME);
+    }
+
+    /// Looks up the topic's schemas, unless that obstacle is ignored.
+    pub async fn find_schemas(&mut self) -> Result<()> {
+        if !self.heeds_schema {
+            return Ok(());
+        }
+        let latest = async |part: Part| {
+            let subject = part.subject(&self.topic);
+            let found = async {
+                let id = self.registry.version(&subject, None).await?.id;
+                let schema = self.registry.schema(id).await?;
+                Ok::<_, RegistryError>(WriterSchema { id, schema, message: None })
+            };
+            match found.await {
+                // Whoever may write to the topic may read its subjects.
+                Err(error) if matches!(error.status(), 403 | 404) => Ok(None),
+                found => found.map(Some).map_err(|error| {
+                    let why = format!("cannot tell whether there is a schema {subject}: {error}");
+                    Error::obstacle(SCHEMA, why)
+                }),
+            }
+        };
+        let (key, value) = tokio::try_join!(latest(Part::Key), latest(Part::Value))?;
+        (self.key.writer, self.value.writer) = (key, value);
+        Ok(())
+    }
+
+    /// Encodes with `schema` instead of the topic's latest. It must be one of the topic's, if that
+    /// has any. This may wait for the registry, like the methods of the encoder.
+    pub fn choose(&mut self, part: Part, schema: WriterSchema) -> Result<()> {
+        if !self.vouch(part, schema.id.into())? {
+            let (id, subject) = (schema.id, part.subject(&self.topic));
+            let why = format!("the schema {id} is no version of the topic's schema {subject}");
+            return Err(Error::obstacle(SCHEMA, why));
+        }
+        *self.rules_mut(part) = Rules { writer: Some(schema), is_chosen: true, ..Rules::default() };
+        Ok(())
+    }
+
+    /// The schema that encodes the text of `part`.
+    #[must_use]
+    pub fn writer(&self, part: Part) -> Option<&WriterSchema> {
+        self.rules(part).writer.as_ref()
+    }
+
+    /// Whether the keys or the values have a schema.
+    #[must_use]
+    pub fn has_schema(&self) -> bool {
+        self.key.writer.is_some() || self.value.writer.is_some()
+    }
+
+    fn rules(&self, part: Part) -> &Rules {
+        if part == Part::Key { &self.key } else { &self.value }
+    }
+
+    fn rules_mut(&mut self, part: Part) -> &mut Rules {
+        if part == Part::Key { &mut self.key } else { &mut self.value }
     }
 
     /// Warns once about `subject`.
     pub(super) fn warn(&mut self, subject: &str, warning: &str) {
-        if self.subjects.len() < MAX_WARNINGS && self.subjects.insert(subject.to_owned()) {
+        if self.warned.len() < MAX_WARNINGS && self.warned.insert(subject.to_owned()) {
             match self.report {
                 Some(report) => report(warning),
                 None => self.kept.push(format!("Warning: {warning}.")),
@@ -58,81 +157,185 @@ impl Review {
         }
     }
 
-    pub(super) fn check_timestamp(&mut self, ms: i64) {
+    /// Sentences about the schemas that were used unasked, and the warnings that were kept.
+    pub(super) fn take_notes(&mut self) -> Vec<String> {
+        let used = [Part::Key, Part::Value].into_iter().filter(|it| self.rules(*it).has_encoded);
+        let note =
+            |part: Part| format!("The {part}s have the schema {}.", part.subject(&self.topic));
+        let mut notes = Vec::from_iter(used.map(note));
+        notes.append(&mut self.kept);
+        notes
+    }
+
+    pub(super) fn check_timestamp(&self, ms: i64) -> Result<()> {
         // Whole days are more likely dates of 1970.
         let is_early = SECONDS.contains(&ms) && ms % 86_400_000 != 0;
         // This is the year 10000.
-        if is_early || ms >= 253_402_300_800_000 {
-            let time = iso_timestamp(ms).unwrap_or_else(|| "a time after the year 9999".to_owned());
-            let warning = format!(
-                "the timestamp {ms} means {time}, because timestamps count milliseconds: convert \
-                 them, or give the records new ones (--new-timestamps)"
-            );
-            self.warn("timestamp", &warning);
+        if !self.heeds_time || !is_early && ms < 253_402_300_800_000 {
+            return Ok(());
         }
+        let time = iso_timestamp(ms).unwrap_or_else(|| "a time after the year 9999".to_owned());
+        let why = format!(
+            "the timestamp {ms} means {time}, because timestamps count milliseconds: convert \
+             them, or give the records new ones"
+        );
+        Err(Error::obstacle(TIME, why))
     }
 
-    /// Checks the first record with each schema id against the registry. `origin` is the topic that
-    /// it was read from, or empty; `None` if its decoded text has already vouched for the id.
-    pub(super) fn check_id(&mut self, record: &NewRecord, part: Part, origin: Option<&str>) {
-        let bytes = if part == Part::Key { &record.key } else { &record.value };
-        let Some(bytes) = bytes.as_ref().filter(|_| !self.has_given_up) else { return };
-        // A GUID means the same everywhere, and a small 64-bit number looks like id 0.
-        let Some(framed @ Framed { id: SchemaId::Id(id @ 1..), .. }) =
-            framed(bytes, part, &record.headers)
-        else {
-            return;
-        };
-        let ids = self.ids.entry(part.header()).or_default();
-        if ids.len() >= MAX_IDS || !ids.insert(id) {
-            return;
-        }
-        let subject = part.subject(&record.topic);
-        let expected = origin.map(|origin| [subject, part.subject(origin)]);
-        let may_be_number = bytes.len() == size_of::<i64>();
-        let finding = self.finding(&framed, expected.as_ref(), may_be_number);
-        let finding = self.runtime.block_on(async {
-            let found = tokio::time::timeout(LOOKUP_TIMEOUT, finding).await;
-            found.map_err(|it| it.to_string())?.map_err(|it| it.to_string())
-        });
-        let warning = match finding {
-            Ok(None) => return,
-            Ok(Some(finding)) => format!(
-                "{part}s name the schema id {id}, which {finding}. If they come from another \
-                 registry, readers will fail or see other fields: copy its schemas with `ottla \
-                 schemas import`, or load decoded JSON with --schema"
-            ),
-            Err(error) => {
-                self.has_given_up = true;
-                format!("cannot check what the schema id {id} means here: {error}")
+    /// Encodes `text` with `schema`, and refuses a time in the wrong unit.
+    pub(super) fn encode(
+        &mut self,
+        schema: &WriterSchema,
+        part: Part,
+        text: &[u8],
+    ) -> Result<Vec<u8>> {
+        let rules = self.rules_mut(part);
+        let is_topics =
+            !rules.is_chosen && rules.writer.as_ref().is_some_and(|it| it.id == schema.id);
+        rules.has_encoded |= is_topics;
+        schema.encode(text, part, self.heeds_time).map_err(|error| {
+            if !is_topics || error.is_obstacle() {
+                return error;
             }
-        };
-        self.warn(&format!("{part} {id}"), &warning);
+            let subject = part.subject(&self.topic);
+            Error::obstacle(SCHEMA, format!("{error}; the topic has the schema {subject}"))
+        })
     }
 
-    /// What is wrong with the id of `framed`, which should be in one of the `expected` subjects.
-    async fn finding(
-        &self,
+    /// Whether the topic takes `id`, whose meaning is not in doubt. It needs no check then.
+    pub(super) fn vouch(&mut self, part: Part, id: SchemaId) -> Result<bool> {
+        let rules = self.rules(part);
+        let is_taken = match (&rules.writer, id) {
+            (None, _) => true,
+            (Some(writer), _) if rules.is_chosen || id == writer.id.into() => {
+                id == writer.id.into()
+            }
+            (Some(_), SchemaId::Id(id)) => {
+                let subject = part.subject(&self.topic);
+                self.subjects_of(id)?.contains(&subject)
+            }
+            // Other registries cannot tell the subjects of a GUID.
+            (Some(_), SchemaId::Guid(_)) => true,
+        };
+        if is_taken {
+            self.rules_mut(part).checked.insert(id);
+        }
+        Ok(is_taken)
+    }
+
+    /// Notes a key or a value that has no schema id, and needs none.
+    pub(super) fn note_plain(&mut self, part: Part, bytes: &[u8]) {
+        if self.checks_any_id && !self.rules(part).has_binary {
+            self.rules_mut(part).has_binary = str::from_utf8(bytes).is_err();
+        }
+    }
+
+    /// Checks the first key or value with each schema id. It has `size` bytes, and was read from
+    /// the topic `origin`.
+    pub(super) fn check_id(
+        &mut self,
         framed: &Framed<'_>,
-        expected: Option<&[String; 2]>,
-        may_be_number: bool,
-    ) -> Result<Option<String>, RegistryError> {
-        let problem = match self.registry.schema(framed.id).await {
-            Ok(schema) => {
-                schema.validate(framed).err().map(|it| format!("does not fit them ({it})"))
+        size: usize,
+        part: Part,
+        origin: Option<&str>,
+    ) -> Result<()> {
+        let (rules, id) = (self.rules(part), framed.id);
+        let has_schema = rules.writer.is_some();
+        // A GUID means the same everywhere, and a small 64-bit number looks like id 0.
+        let may_be_foreign = self.checks_any_id
+            && matches!(id, SchemaId::Id(1..MAX_LIKELY_ID))
+            && rules.checked.len() < MAX_IDS;
+        if !self.heeds_schema || rules.checked.contains(&id) || !has_schema && !may_be_foreign {
+            return Ok(());
+        }
+        let finding = match self.finding(framed, size, part, origin) {
+            Err(error) if !has_schema => {
+                self.checks_any_id = false;
+                let warning = format!("cannot check what the schema id {id} means here: {error}");
+                self.warn("registry", &warning);
+                None
             }
-            Err(error) if error.status() == 404 => Some("this registry lacks".to_owned()),
-            Err(error) => return Err(error),
+            finding => finding?,
         };
-        let Some(expected) = expected.filter(|_| problem.is_none()) else {
-            return Ok(problem.filter(|_| !may_be_number));
-        };
-        let subjects = self.registry.call(api::SUBJECTS_OF_ID.call().with("id", framed.id)).await?;
-        let subjects = subjects.as_array().into_iter().flatten().filter_map(|it| it.as_str());
-        // A subject of a context is written `:.context:subject`.
-        let is_expected =
-            |name: &str| expected.iter().any(|it| name.rsplit(':').next() == Some(it));
-        let other = subjects.clone().next().filter(|_| !subjects.clone().any(is_expected));
-        Ok(other.map(|other| format!("here belongs to {other:.100}, not to {}", expected[0])))
+        self.rules_mut(part).checked.insert(id);
+        match finding {
+            Some(Finding { text, is_certain: true }) => return Err(foreign_id(part, id, &text)),
+            Some(Finding { text, .. }) => {
+                self.warn(&format!("{part} {id}"), &foreign_id(part, id, &text).message);
+            }
+            None => {}
+        }
+        Ok(())
     }
+
+    fn finding(
+        &mut self,
+        framed: &Framed<'_>,
+        size: usize,
+        part: Part,
+        origin: Option<&str>,
+    ) -> Result<Option<Finding>> {
+        let has_schema = self.writer(part).is_some();
+        let misfit = match self.ask(self.registry.schema(framed.id))? {
+            Some(schema) => schema.validate(framed).err().map(|it| format!("does not fit ({it})")),
+            None => Some("this registry lacks".to_owned()),
+        };
+        if let Some(text) = misfit {
+            let is_certain = has_schema || !self.rules(part).has_binary;
+            let may_be_number = !has_schema && size == size_of::<i64>();
+            return Ok((!may_be_number).then_some(Finding { text, is_certain }));
+        }
+        if has_schema {
+            let text = match self.rules(part).is_chosen {
+                true => "is not the chosen one".to_owned(),
+                false => format!("is no version of {}", part.subject(&self.topic)),
+            };
+            let is_taken = self.vouch(part, framed.id)?;
+            return Ok((!is_taken).then_some(Finding { text, is_certain: true }));
+        }
+        let SchemaId::Id(id) = framed.id else { return Ok(None) };
+        let expected = part.subject(origin.unwrap_or(&self.topic));
+        let subjects = self.subjects_of(id)?;
+        let other = subjects.first().filter(|_| !subjects.contains(&expected));
+        Ok(other.map(|other| Finding {
+            text: format!("here belongs to {other:.100}, not to {expected}"),
+            // A subject that is named after its record may serve any topic.
+            is_certain: subjects.iter().all(|it| it.ends_with("-value") || it.ends_with("-key")),
+        }))
+    }
+
+    /// The subjects that have or had the schema `id`, without their contexts.
+    fn subjects_of(&mut self, id: i32) -> Result<&Vec<String>> {
+        if !self.subjects.contains_key(&id) {
+            if self.subjects.len() >= 2 * MAX_IDS {
+                return Err(invalid(format!("the records name more than {} schemas", 2 * MAX_IDS)));
+            }
+            let call = api::SUBJECTS_OF_ID.call().with("id", id).with("deleted", true);
+            let found = self.ask(self.registry.call(call))?.unwrap_or_default();
+            // A subject of a context is written `:.context:subject`.
+            let names = found.as_array().into_iter().flatten();
+            let names = names.filter_map(|it| Some(it.as_str()?.rsplit(':').next()?.to_owned()));
+            self.subjects.insert(id, names.collect());
+        }
+        Ok(&self.subjects[&id])
+    }
+
+    /// Waits for a call of the registry. Returns `None` for what that lacks.
+    fn ask<T>(&self, call: impl Future<Output = Result<T, RegistryError>>) -> Result<Option<T>> {
+        match self.runtime.block_on(async { tokio::time::timeout(LOOKUP_TIMEOUT, call).await }) {
+            Ok(Err(error)) if error.is_not_found() => Ok(None),
+            Ok(result) => Ok(Some(result?)),
+            Err(_) => Err(Error::new(503, "the schema registry does not respond")),
+        }
+    }
+}
+
+/// The refusal of a schema id, of which `finding` says what is wrong.
+pub(super) fn foreign_id(part: Part, id: SchemaId, finding: &str) -> Error {
+    let why = format!(
+        "the {part} names the schema id {id}, which {finding}, so readers would fail or see other \
+         fields. Copy the schemas with their ids (`ottla schemas import`), or else give the topic \
+         its schema and load decoded records (`ottla consume --decode`, or an export)"
+    );
+    Error::obstacle(SCHEMA, why)
 }

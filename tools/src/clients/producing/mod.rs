@@ -1,13 +1,15 @@
-//! Shared by all commands that produce: a producer built from properties, delivery errors and
-//! throttling.
+//! Shared by all commands that produce: a producer built from properties, what it must know of its
+//! topic, delivery errors and throttling.
 
 mod failed;
+mod target;
 mod throttle;
 
 use std::time::{SystemTime, UNIX_EPOCH};
 
 pub(crate) use failed::DeliveryError;
 use ottla_client::{ClientConfig, Producer, ProducerConfig};
+pub(crate) use target::Target;
 pub(crate) use throttle::Throttle;
 
 use crate::kit::{Properties, Stop, warn_of_unreachable};

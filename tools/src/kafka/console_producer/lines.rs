@@ -41,6 +41,11 @@ impl Lines {
         self.held = whole;
     }
 
+    /// The length of the line that is not yet complete.
+    pub(super) fn pending_bytes(&self) -> usize {
+        self.held.len()
+    }
+
     /// Returns the unterminated last line, if any.
     pub(super) fn finish(&mut self) -> Option<Bytes> {
         let last = std::mem::take(&mut self.held);

@@ -9,18 +9,17 @@ use std::fs::File;
 use std::io::{self, Read, Seek, SeekFrom};
 use std::path::Path;
 
-use ottla_client::{NewRecord, ProducerConfig};
-use ottla_inspect::records::{self, Import, InputFormat, RETENTION, invalid};
-use ottla_registry::Part;
+use ottla_client::NewRecord;
+use ottla_inspect::records::{CellFormat, Destination, Encoder, Import, InputFormat, invalid};
 use tokio::sync::mpsc;
 
-use super::destination::Destination;
-use super::source::Chunk;
+use super::source::{Chunk, NOTHING_SENT};
+use crate::clients::producing::Target;
 use crate::kit::{ParsedArgs, Progress, Stop};
-use crate::schemas::{Encoder, registry_for_reading};
 
 /// The most records that are passed to the producer at a time.
 const CHUNK_RECORDS: usize = 500;
+const FOR_TABLES: [&str; 3] = ["header-line", "decimal-comma", "date-format"];
 
 /// The extension of `--file`, in lower case.
 fn extension(given: &ParsedArgs) -> Result<String, Stop> {
@@ -34,7 +33,7 @@ pub(super) fn format(given: &ParsedArgs) -> Result<Option<InputFormat>, Stop> {
         // The reader of tables recognises a workbook, and says what to do.
         "csv" | "tsv" | "xlsx" | "xls" | "ods" | "gz" | "zip" => "csv",
         "jsonl" | "ndjson" | "json" => "jsonl",
-        _ if given.has("header-line") => "csv",
+        _ if FOR_TABLES.iter().any(|option| given.has(option)) => "csv",
         _ if given.has("key-field") => "jsonl",
         _ => "lines",
     };
@@ -55,7 +54,7 @@ pub(super) fn format(given: &ParsedArgs) -> Result<Option<InputFormat>, Stop> {
     };
     let for_lines = ["key-separator", "reader-property", "property", "reader-config"];
     let unused = unused.iter().chain(for_lines.iter().filter(|_| format.is_some()));
-    let mut unused = unused.chain(["header-line"].iter().filter(|_| name != "csv"));
+    let mut unused = unused.chain(FOR_TABLES.iter().filter(|_| name != "csv"));
     match unused.find(|option| given.has(option)) {
         Some(option) => Err(given.usage(&format!("--{option} does not apply to --format {name}"))),
         None => Ok(format),
@@ -64,7 +63,7 @@ pub(super) fn format(given: &ParsedArgs) -> Result<Option<InputFormat>, Stop> {
 
 pub(super) struct Load {
     import: Import,
-    encoder: records::Encoder,
+    encoder: Encoder,
     destination: Destination,
 }
 
@@ -72,26 +71,24 @@ impl Load {
     pub(super) async fn new(
         given: &ParsedArgs,
         format: InputFormat,
-        schemas: &[Encoder],
-        config: &ProducerConfig,
+        encoder: Encoder,
+        target: &Target,
     ) -> Result<Self, Stop> {
-        let schema = |part| schemas.iter().find(|it| it.part == part).map(|it| it.schema.clone());
+        let destination = target.destination(&given.values("ignore")).await;
         let import = Import {
             format,
             may_be_document: !given.has("format") && extension(given)? == "json",
             encoding: given.value("encoding")?.map(str::to_owned),
             key_field: given.value("key-field")?.map(str::to_owned),
             header_line: given.number("header-line")?,
-            key_schema: schema(Part::Key),
-            value_schema: schema(Part::Value),
+            cells: CellFormat {
+                has_decimal_comma: given.has("decimal-comma"),
+                date: given.value("date-format")?.map(str::to_owned),
+            },
+            max_record_bytes: destination.max_record_bytes,
             keep_partitions: given.has("keep-partitions"),
             keep_timestamps: given.has("new-timestamps").then_some(false),
         };
-        let topic = given.value("topic")?.unwrap_or_default();
-        let mut encoder = records::Encoder::new(registry_for_reading(given).await?, topic, None);
-        encoder.review.report = Some(|warning| eprintln!("WARN {warning}"));
-        let heeds_retention = !given.values("ignore").contains(&RETENTION);
-        let destination = Destination::describe(config, topic, heeds_retention).await;
         Ok(Self { import, encoder, destination })
     }
 
@@ -124,7 +121,7 @@ impl Load {
             outbox,
         };
         let notes = self.read(pass("Checking"), |_| Ok(()));
-        for note in notes.map_err(|it| io::Error::other(format!("{it}\nNothing was sent.")))? {
+        for note in notes.map_err(|it| io::Error::other(format!("{it}\n{NOTHING_SENT}")))? {
             eprintln!("{note}");
         }
         (&file).seek(SeekFrom::Start(start))?;
@@ -137,10 +134,10 @@ impl Load {
         sink: impl Fn(NewRecord) -> io::Result<()>,
     ) -> io::Result<Vec<String>> {
         let notes = self.import.read(&mut input, &mut self.encoder, &mut |record| {
-            self.destination.check(&record).map_err(invalid)?;
+            self.destination.check(&record)?;
             sink(record).map_err(invalid)
         });
-        notes.map_err(io::Error::other)
+        notes.map_err(|error| io::Error::other(String::from(Stop::from(error))))
     }
 }
 

@@ -4,7 +4,6 @@
 //! every record has either been acknowledged by the broker or reported on stderr, even after Ctrl-C
 //! or an invalid line.
 
-mod destination;
 mod lines;
 mod load;
 mod options;
@@ -21,16 +20,16 @@ use bytes::Bytes;
 use kafka_protocol::error::ResponseError;
 use load::Load;
 use ottla_client::{Header, NewRecord, ProduceError, Producer, RecordMetadata};
-use ottla_inspect::records::InputFormat;
+use ottla_inspect::records::{Encoder, Placer, max_line_bytes};
 use rules::Rules;
 use serde_json::json;
-use source::{Chunk, Source};
+use source::{Chunk, LineReader, Source};
 
-use crate::clients::producing::{DeliveryError, start};
+use crate::clients::producing::{DeliveryError, Target, start};
 use crate::kit::{
-    Action, Out, Output, ParsedArgs, Spec, Stop, Tool, block_on, counted, interrupted, is_missing,
+    Action, Out, Output, ParsedArgs, Spec, Stop, Tool, block_on, counted, interrupted,
 };
-use crate::schemas::{Encoder, warn_of_unused_schemas};
+use crate::schemas::{chosen_schemas, encoder_for};
 
 /// The definition of `ottla console-producer`, also run as `kafka-console-producer`.
 pub const TOOL: Tool = Tool {
@@ -71,9 +70,28 @@ pub(crate) fn run(given: &ParsedArgs, input: Input, out: &mut Out) -> Result<(),
     let file = source::open(if is_native { given.value("file")? } else { None })?;
     let reports = is_native && given.output()? == Output::Table;
     block_on(async {
-        let encoders = if is_native { Encoder::all(given, &topic).await? } else { Vec::new() };
         let producer = start(&config)?;
-        let is_new = reports && is_missing(config.client.clone(), &topic).await;
+        let mut lines = LineReader {
+            rules,
+            input,
+            encoder: None,
+            is_guessed: is_native && !given.has("format"),
+            max_line_bytes: max_line_bytes(config.batching.max_request_size),
+        };
+        let (source, placer, is_new) = if is_native {
+            let target = Target::connect(&config, &topic).await?;
+            let placer = target.placer(given.value("partitioner")?)?;
+            let encoder = encoder(given, &target).await?;
+            let source = if let Some(format) = format {
+                Source::load(file, Load::new(given, format, encoder, &target).await?)
+            } else {
+                lines.encoder = Some(encoder).filter(|it| it.review.has_schema());
+                Source::lines(file, lines)
+            };
+            (source, Some(placer), !target.partition_counts.contains_key(&topic))
+        } else {
+            (Source::lines(file, lines), None, false)
+        };
         let shared = Arc::new(Shared {
             topic,
             written: 0.into(),
@@ -81,23 +99,11 @@ pub(crate) fn run(given: &ParsedArgs, input: Input, out: &mut Out) -> Result<(),
             is_load: format.is_some(),
         });
         let sender = Sender { producer, headers, shared: Arc::clone(&shared) };
-        let source = match format {
-            Some(format) => Source::load(file, Load::new(given, format, &encoders, &config).await?),
-            None => Source::start(file, rules, encoders, input, is_native && !given.has("format")),
+        let read = tokio::select! {
+            read = sender.send_all(source, placer, sync) => read,
+            () = interrupted() => Err(Stop::Exit(INTERRUPTED)),
         };
-        let send = async {
-            let read = tokio::select! {
-                read = sender.send_all(source, sync) => read,
-                () = interrupted() => Err(Stop::Exit(INTERRUPTED)),
-            };
-            sender.finish(read).await
-        };
-        let warn = async {
-            if is_native && format != Some(InputFormat::Records) {
-                warn_of_unused_schemas(given, &config.client, &shared.topic).await;
-            }
-        };
-        let (ended, ()) = tokio::join!(send, warn);
+        let ended = sender.finish(read).await;
         let [written, failed] =
             [&shared.written, &shared.failed].map(|count| count.load(Ordering::Relaxed));
         if reports && (written > 0 || ended.is_ok()) {
@@ -109,6 +115,18 @@ pub(crate) fn run(given: &ParsedArgs, input: Input, out: &mut Out) -> Result<(),
         given.output()?.print(&result, out)?;
         ended
     })
+}
+
+/// The encoder with the topic's schemas, or with those that the options name.
+async fn encoder(given: &ParsedArgs, target: &Target) -> Result<Encoder, Stop> {
+    let chosen = chosen_schemas(given, &target.topic).await?;
+    let (url, ignored) = (given.value("schema-registry")?, given.values("ignore"));
+    let mut encoder = encoder_for(target, url, given.properties()?, &ignored).await?;
+    let choose = move || {
+        chosen.into_iter().try_for_each(|(part, schema)| encoder.review.choose(part, schema))?;
+        Ok(encoder)
+    };
+    tokio::task::spawn_blocking(choose).await.map_err(Stop::error)?
 }
 
 /// Sends records and reports those that fail.
@@ -145,18 +163,28 @@ impl Shared {
 
 impl Sender {
     /// Sends records until the end of the input or the first fatal error.
-    async fn send_all(&self, mut source: Source, sync: bool) -> Result<(), Stop> {
+    async fn send_all(
+        &self,
+        mut source: Source,
+        mut placer: Option<Placer>,
+        sync: bool,
+    ) -> Result<(), Stop> {
         while let Some(chunk) = source.next().await {
-            let (records, end) = match chunk {
+            let (mut records, end) = match chunk {
                 Chunk::Records(records) => (records, None),
                 Chunk::Failed(records, error) => (records, Some(error)),
             };
-            for mut record in records {
+            for record in &mut records {
+                record.headers.extend_from_slice(&self.headers);
+                record.topic.clone_from(&self.shared.topic);
+            }
+            if let Some(placer) = &mut placer {
+                records = placer.place(records).await?.records;
+            }
+            for record in records {
                 if self.shared.is_load && self.shared.failed.load(Ordering::Relaxed) > 0 {
                     return Ok(());
                 }
-                record.headers.extend_from_slice(&self.headers);
-                record.topic.clone_from(&self.shared.topic);
                 if sync { self.send_one(record).await? } else { self.send(record).await }
             }
             if let Some(error) = end {

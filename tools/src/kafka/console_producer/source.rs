@@ -1,11 +1,11 @@
 //! Reads the input on a dedicated thread, so that waiting for input blocks nothing else.
 
 use std::fs::File;
-use std::io::{self, IsTerminal, Read, Write};
+use std::io::{self, IsTerminal, Read, Seek, SeekFrom, Write};
 use std::os::fd::AsFd;
 
 use ottla_client::NewRecord;
-use ottla_inspect::records::is_printed_record;
+use ottla_inspect::records::{Encoder, is_printed_record, too_long};
 use tokio::sync::mpsc;
 
 use super::Input;
@@ -13,12 +13,13 @@ use super::lines::Lines;
 use super::load::Load;
 use super::rules::Rules;
 use crate::kit::{Progress, Stop, length_of};
-use crate::schemas::Encoder;
 
 /// The read buffer size.
 const BUFFER: usize = 128 << 10;
 /// The number of chunks read ahead of the producer.
 const READ_AHEAD: usize = 4;
+/// Follows the error in a file that was checked first.
+pub(super) const NOTHING_SENT: &str = "Nothing was sent.";
 
 /// The records from one read.
 #[derive(Debug)]
@@ -52,22 +53,19 @@ impl Source {
         Self { chunks }
     }
 
-    /// Starts the reader thread for plain lines. With `is_guessed`, nobody has chosen that format,
-    /// so whole records are refused.
-    pub(super) fn start(
-        file: File,
-        rules: Rules,
-        encoders: Vec<Encoder>,
-        input: Input,
-        is_guessed: bool,
-    ) -> Self {
+    /// Starts the reader thread for plain lines.
+    pub(super) fn lines(file: File, mut reader: LineReader) -> Self {
         let (to, chunks) = mpsc::channel(READ_AHEAD);
         let is_interactive = file.is_terminal() && io::stdout().is_terminal();
         let prompt =
             is_interactive.then(|| io::stdout().as_fd().try_clone_to_owned().ok()).flatten();
         // The thread ends with the input or with the process.
         std::thread::spawn(move || {
-            read(file, &rules, &encoders, input, is_guessed, prompt.map(File::from), &to)
+            let mut send = |chunk| to.blocking_send(chunk).is_ok();
+            match reader.check(&file) {
+                Ok(()) => reader.read(&file, prompt.map(File::from), &mut send),
+                Err(why) => _ = send(Chunk::Failed(Vec::new(), format!("{why}\n{NOTHING_SENT}"))),
+            }
         });
         Self { chunks }
     }
@@ -78,58 +76,85 @@ impl Source {
     }
 }
 
-fn read(
-    file: File,
-    rules: &Rules,
-    encoders: &[Encoder],
-    input: Input,
-    is_guessed: bool,
-    prompt: Option<File>,
-    to: &mpsc::Sender<Chunk>,
-) {
-    let mut buffer = vec![0; BUFFER];
-    let mut taken =
-        LineParser { rules, encoders, lines: Lines::default(), number: 0, prompt, is_guessed };
-    let mut progress = Progress::of_bytes(length_of(file.as_fd()));
-    taken.show_prompt();
-    let failed =
-        |why: io::Error| Chunk::Failed(Vec::new(), format!("cannot read the input: {why}"));
-    let text = match input {
-        Input::Bytes => Ok(Box::new(file) as Box<dyn Read>),
-        Input::Text => ottla_config::utf8_reader(file, encoding_rs::UTF_8),
-    };
-    let mut text = match text {
-        Ok(text) => text,
-        Err(error) => return drop(to.blocking_send(failed(error))),
-    };
-    loop {
-        let read = text.read(&mut buffer);
-        let is_end = matches!(read, Ok(0));
-        let chunk = match read {
-            Ok(length) => {
-                if let Some(progress) = &mut progress {
-                    progress.add(length as u64);
-                }
-                taken.take(buffer.get(..length).unwrap_or_default(), is_end)
+/// How plain lines become records.
+pub(super) struct LineReader {
+    pub(super) rules: Rules,
+    pub(super) input: Input,
+    /// `None` unless a schema applies.
+    pub(super) encoder: Option<Encoder>,
+    /// Whether nobody has chosen this format, so that whole records are refused.
+    pub(super) is_guessed: bool,
+    pub(super) max_line_bytes: usize,
+}
+
+impl LineReader {
+    /// Tries a file against its schema, so that a mistake in its last line leaves nothing half
+    /// loaded. A pipe may never end.
+    fn check(&mut self, mut file: &File) -> Result<(), String> {
+        if self.encoder.is_none() || !file.metadata().is_ok_and(|it| it.is_file()) {
+            return Ok(());
+        }
+        let start = file.stream_position().map_err(unreadable)?;
+        let mut result = Ok(());
+        self.read(file, None, &mut |chunk| {
+            if let Chunk::Failed(_, why) = chunk {
+                result = Err(why);
             }
-            Err(error) if error.kind() == io::ErrorKind::Interrupted => continue,
-            Err(error) => failed(error),
+            true
+        });
+        file.seek(SeekFrom::Start(start)).map_err(unreadable)?;
+        result
+    }
+
+    /// Passes on the records of each read, until `send` returns false.
+    fn read(&mut self, file: &File, prompt: Option<File>, send: &mut dyn FnMut(Chunk) -> bool) {
+        let mut buffer = vec![0; BUFFER];
+        let mut progress = Progress::of_bytes(length_of(file.as_fd()));
+        let failed = |why| Chunk::Failed(Vec::new(), unreadable(why));
+        let input = self.input;
+        let mut taken = LineParser { reader: self, lines: Lines::default(), number: 0, prompt };
+        taken.show_prompt();
+        let text = match input {
+            Input::Bytes => Ok(Box::new(file) as Box<dyn Read>),
+            Input::Text => ottla_config::utf8_reader(file, encoding_rs::UTF_8),
         };
-        let ends = is_end || matches!(chunk, Chunk::Failed(..));
-        if to.blocking_send(chunk).is_err() || ends {
-            return;
+        let mut text = match text {
+            Ok(text) => text,
+            Err(error) => {
+                send(failed(error));
+                return;
+            }
+        };
+        loop {
+            let read = text.read(&mut buffer);
+            let is_end = matches!(read, Ok(0));
+            let chunk = match read {
+                Ok(length) => {
+                    if let Some(progress) = &mut progress {
+                        progress.add(length as u64);
+                    }
+                    taken.take(buffer.get(..length).unwrap_or_default(), is_end)
+                }
+                Err(error) if error.kind() == io::ErrorKind::Interrupted => continue,
+                Err(error) => failed(error),
+            };
+            let ends = is_end || matches!(chunk, Chunk::Failed(..));
+            if !send(chunk) || ends {
+                return;
+            }
         }
     }
 }
 
+fn unreadable(why: io::Error) -> String {
+    format!("cannot read the input: {why}")
+}
+
 /// The parser state.
 struct LineParser<'a> {
-    rules: &'a Rules,
-    encoders: &'a [Encoder],
+    reader: &'a mut LineReader,
     lines: Lines,
     number: u64,
-    /// Whether this is `ottla produce` without `--format`.
-    is_guessed: bool,
     /// A duplicate of the stdout descriptor for the `>` prompt, if the session is interactive.
     /// Writing to it bypasses the lock and line buffer of `io::stdout`.
     prompt: Option<File>,
@@ -142,22 +167,28 @@ impl LineParser<'_> {
         if is_end {
             found.extend(self.lines.finish());
         }
-        self.records(found)
+        let limit = self.reader.max_line_bytes;
+        match self.records(found) {
+            Chunk::Records(records) if self.lines.pending_bytes() > limit => {
+                Chunk::Failed(records, too_long(&format!("line {}", self.number + 1), limit))
+            }
+            chunk => chunk,
+        }
     }
 
     fn records(&mut self, lines: Vec<bytes::Bytes>) -> Chunk {
         let mut records = Vec::with_capacity(lines.len());
         for line in lines {
             self.number += 1;
-            if self.number == 1 && self.is_guessed && is_printed_record(&line) {
+            if self.number == 1 && self.reader.is_guessed && is_printed_record(&line) {
                 let why = "line 1 is a whole record: add `--format records` to copy it, or \
                            `--format lines` to store each line as a value";
                 return Chunk::Failed(records, why.to_owned());
             }
-            if !self.encoders.is_empty() && line.trim_ascii().is_empty() {
+            if self.reader.encoder.is_some() && line.trim_ascii().is_empty() {
                 continue;
             }
-            let mut record = match self.rules.parse(&line, self.number) {
+            let mut record = match self.reader.rules.parse(&line, self.number) {
                 Ok(parts) => NewRecord {
                     key: parts.key,
                     value: parts.value,
@@ -166,8 +197,11 @@ impl LineParser<'_> {
                 },
                 Err(error) => return Chunk::Failed(records, error.to_string()),
             };
-            if let Err(error) = self.encoders.iter().try_for_each(|it| it.encode(&mut record)) {
-                return Chunk::Failed(records, format!("line {}: {error}", self.number));
+            if let Some(encoder) = &mut self.reader.encoder
+                && let Err(error) = encoder.conform(&mut record, None)
+            {
+                let why = String::from(Stop::from(error));
+                return Chunk::Failed(records, format!("line {}: {why}", self.number));
             }
             records.push(record);
             self.show_prompt();
