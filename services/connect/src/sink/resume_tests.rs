@@ -50,7 +50,7 @@ fn after_reset(to: i64, offset: i64) -> [Evidence; 2] {
 fn a_reset_of_the_group_is_followed_in_both_directions() {
     for to in [0, 7, 40, 55, 60] {
         for sink in after_reset(to, 40) {
-            assert_eq!(resume(&sink, 0..60, &[(0, 0), (1, 10)]), Resume::At(to, None));
+            assert_eq!(resume(&sink, 0..60, &[(0, 0), (1, 45)]), Resume::At(to, None));
         }
     }
     let since_restore = Evidence { checkpoint: None, ..stored(7, 40, Some(RESTORED)) };
