@@ -128,7 +128,8 @@ fn the_demo_survives_any_record_and_leaves_nothing_behind() {
     let order = json!({"format": "registry", "text": order});
     let unknown_schema = json!({"format": "hex", "text": "000000ffff00"});
     let values = [json!("espresso"), json!(null), unknown_schema, order.clone(), order];
-    write(&http, "orders", json!(values.map(|value| json!({"partition": 0, "value": value}))));
+    let records = values.map(|value| json!({"partition": 0, "value": value}));
+    http.post("/api/topics/orders/records?ignore=schema", &json!({"records": records})).ok();
     wait_for("the order behind the bad ones", LIMIT, || contains("revenue", "gold"));
     assert!(!demo.output().contains("has stopped"), "{}", demo.output());
     assert!(demo.stop(LIMIT).success(), "{}", demo.output());

@@ -200,13 +200,18 @@ impl Encoder {
     /// Encodes `text` with the topic's schema, or copies it if there is none.
     pub(super) fn text(&mut self, part: Part, text: &[u8]) -> Result<Bytes> {
         match self.review.writer(part).cloned() {
-            Some(schema) => self.encode(&schema, part, text),
+            Some(schema) => self.impose(&schema, part, text),
             None => self.within_limit(|| Ok(text.to_vec())),
         }
     }
 
+    fn impose(&mut self, schema: &WriterSchema, part: Part, text: &[u8]) -> Result<Bytes> {
+        let bytes = self.review.impose(schema, part, text)?;
+        self.within_limit(|| Ok(bytes))
+    }
+
     fn encode(&mut self, schema: &WriterSchema, part: Part, text: &[u8]) -> Result<Bytes> {
-        let bytes = self.review.encode(schema, part, text)?;
+        let bytes = schema.encode(text, part, self.review.heeds_time)?;
         self.within_limit(|| Ok(bytes))
     }
 
@@ -298,6 +303,7 @@ impl Encoder {
         let choice = match (schema_id, subject, &own) {
             (Some(id), ..) if self.review.vouch(part, id.into())? => SchemaChoice::Id(id),
             (None, Some(subject), _) => SchemaChoice::Version(subject, None),
+            (.., Some(own)) if is_copy => return self.impose(own, part, text.as_bytes()),
             (.., Some(own)) => return self.encode(own, part, text.as_bytes()),
             (.., None) => SchemaChoice::Version(part.subject(&self.topic), None),
         };

@@ -51,7 +51,7 @@ pub struct Review {
     /// What the warnings so far were about.
     warned: BTreeSet<String>,
     pub(super) heeds_schema: bool,
-    heeds_time: bool,
+    pub(super) heeds_time: bool,
     /// Whether ids are checked in a topic without a schema too.
     pub(super) checks_any_id: bool,
     key: Rules,
@@ -182,17 +182,16 @@ impl Review {
         Err(Error::obstacle(TIME, why))
     }
 
-    /// Encodes `text` with `schema`, and refuses a time in the wrong unit.
-    pub(super) fn encode(
+    /// Encodes `text` with `schema`, for a record that did not ask for that. If the schema is the
+    /// topic's, a misfit is an obstacle, because the record could be stored as it is.
+    pub(super) fn impose(
         &mut self,
         schema: &WriterSchema,
         part: Part,
         text: &[u8],
     ) -> Result<Vec<u8>> {
-        let rules = self.rules_mut(part);
-        let is_topics =
-            !rules.is_chosen && rules.writer.as_ref().is_some_and(|it| it.id == schema.id);
-        rules.has_encoded |= is_topics;
+        let is_topics = !self.rules(part).is_chosen;
+        self.rules_mut(part).has_encoded |= is_topics;
         schema.encode(text, part, self.heeds_time).map_err(|error| {
             if !is_topics || error.is_obstacle() {
                 return error;
