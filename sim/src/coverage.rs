@@ -3,7 +3,7 @@
 //! The broker logs each rare decision, so a branch is recognised by its log message. Some of these
 //! messages are alarms, which only a fault that damages files may cause.
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
 use std::fmt::{self, Write};
 
@@ -68,6 +68,7 @@ const MAX_ALARMS: usize = 4;
 thread_local! {
     static REACHED: RefCell<Coverage> = RefCell::default();
     static RAISED: RefCell<Vec<String>> = const { RefCell::new(Vec::new()) };
+    static EXPECTED: Cell<Option<&'static str>> = const { Cell::new(None) };
 }
 
 /// The request types and rare branches that one or more runs have reached.
@@ -112,6 +113,11 @@ pub(crate) fn note_request(api_key: i16) {
 /// Returns what this thread's run has reached.
 pub(crate) fn take() -> Coverage {
     REACHED.take()
+}
+
+/// From now on, ignores the alarms of this thread's run whose text or fields contain `subject`.
+pub(crate) fn expect_alarms_about(subject: &'static str) {
+    EXPECTED.set(Some(subject));
 }
 
 /// Returns the alarms that this thread's run has raised.
@@ -170,7 +176,8 @@ impl Subscriber for Recorder {
         event.record(&mut line);
         let taken = ALARMS.into_iter().chain(BRANCHES).filter(|part| line.0.contains(part));
         REACHED.with_borrow_mut(|reached| reached.branches.extend(taken));
-        if ALARMS.iter().any(|part| line.0.contains(part)) {
+        let is_expected = EXPECTED.get().is_some_and(|subject| line.0.contains(subject));
+        if ALARMS.iter().any(|part| line.0.contains(part)) && !is_expected {
             RAISED.with_borrow_mut(|raised| {
                 raised.push(format!("at {}:{}", elapsed_text(), line.0));
                 raised.truncate(MAX_ALARMS);

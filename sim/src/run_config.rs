@@ -126,7 +126,6 @@ impl RunConfig {
         if let Some(incident) = incident {
             incident.adapt(&mut variation);
         }
-        let incident_damages = incident.is_some_and(Incident::damages_files);
         Self {
             pace_ms,
             retention,
@@ -160,13 +159,13 @@ impl RunConfig {
             may_lose_records: has_outage
                 && (machines > 1 || losses > 0)
                 && !(leader_syncs && only_loses_power),
-            damages_files: incident_damages || plan.iter().any(|it| it.fault.damages_files()),
+            damages_files: plan.iter().any(|it| it.fault.damages_files()),
             demands_progress: options.is_swarm && machines > 1,
             has_backlog: options.is_swarm && options.workloads.contains(&Workload::Groups),
             has_mild_faults: options.is_swarm
                 && plan.iter().all(|event| is_mild(event.fault))
                 && !outage.is_some_and(Outage::hits_disk)
-                && !incident_damages,
+                && !incident.is_some_and(Incident::hits_disk),
             upgrade_at: (options.is_swarm && has(Fault::OldLevel) && rng.bool())
                 .then(|| options.length.mul_f64(rng.f64())),
             outage,

@@ -93,8 +93,8 @@ impl Incident {
         }
     }
 
-    /// Whether bytes on a disk may be lost or changed, which explains an alarm.
-    pub(crate) fn damages_files(self) -> bool {
+    /// Whether a disk or its files fail.
+    pub(crate) fn hits_disk(self) -> bool {
         matches!(self, Self::DeadDisk | Self::RemovedSegments | Self::RottenIndex)
     }
 }

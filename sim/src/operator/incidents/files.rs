@@ -7,10 +7,11 @@ use ottla_client::admin::{ConfigChange, ResourceKind};
 use ottla_metadata::MetadataImage;
 
 use super::DEADLINE;
-use super::probe::probe;
+use super::probe::{PROBE, probe};
 use crate::check::availability::wait_until;
 use crate::check::progress::await_full_isr;
 use crate::clients::text;
+use crate::coverage::expect_alarms_about;
 use crate::disk::SimDisk;
 use crate::machine::Shutdown;
 use crate::operator::outages::{shut_down, start};
@@ -66,6 +67,7 @@ impl Operator<'_> {
         };
         env.log(format!("remove {} and {}", closed.path.display(), active.path.display()));
         start(env, &mut machine).await?;
+        expect_alarms_about(PROBE);
         machine.disk().take(&closed.path).map_err(text)?;
         machine.disk().take(&active.path).map_err(text)?;
         self.write("key", b"value").await?;
@@ -91,6 +93,7 @@ impl Operator<'_> {
         // the broker may have no replica, or no transaction may be aborted
         drop(wait_until(self.cluster, DEADLINE / 2, has_index).await);
         let mut damaged = Vec::new();
+        expect_alarms_about("transaction index");
         for path in closed_transaction_indexes(&disk) {
             self.env.log(format!("flip a bit of {} on node {broker}", path.display()));
             disk.flip(&path, self.rng.u64(..)).map_err(text)?;

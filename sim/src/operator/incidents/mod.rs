@@ -18,6 +18,7 @@ mod replicas;
 use std::time::Duration;
 
 use fastrand::Rng;
+use tokio::time::{Instant, sleep};
 
 use super::{Done, Operator};
 use crate::check::progress::await_full_isr;
@@ -28,6 +29,22 @@ use crate::swarm::incident::Incident;
 const DEADLINE: Duration = Duration::from_secs(30);
 /// The pause between two attempts at such a step.
 const BACKOFF: Duration = Duration::from_millis(100);
+
+/// Fails with `why` unless the demand `is_met`.
+fn ensure(is_met: bool, why: impl FnOnce() -> String) -> Done {
+    if is_met { Ok(()) } else { Err(why()) }
+}
+
+/// Repeats `attempt` until it succeeds, and returns its last error after [`DEADLINE`].
+async fn retry<T>(attempt: impl AsyncFn() -> Result<T, String>) -> Result<T, String> {
+    let deadline = Instant::now() + DEADLINE;
+    loop {
+        match attempt().await {
+            Err(_) if Instant::now() < deadline => sleep(BACKOFF).await,
+            result => return result.map_err(|why| format!("after {DEADLINE:?}, {why}")),
+        }
+    }
+}
 
 impl Operator<'_> {
     /// Runs `incident`, unless earlier procedures have changed the voters.

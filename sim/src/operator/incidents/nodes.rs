@@ -12,7 +12,7 @@ use ottla_wire::base::BrokerId;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 use super::probe::{ALL, PROBE, probe};
-use super::{BACKOFF, DEADLINE};
+use super::{BACKOFF, DEADLINE, retry};
 use crate::check::availability::wait_until;
 use crate::check::failover::{MARGIN, active_controller};
 use crate::check::progress::session;
@@ -31,14 +31,11 @@ const CROWD_RECORD_BYTES: usize = 40_000;
 impl Operator<'_> {
     /// Waits until a running node is the active controller, and returns it.
     async fn controller(&self) -> Result<HostId, String> {
-        let deadline = Instant::now() + DEADLINE;
-        while Instant::now() < deadline {
-            match active_controller(self.cluster).await? {
-                Some((id, _)) if self.is_running(id) => return Ok(id),
-                _ => sleep(BACKOFF).await,
-            }
-        }
-        Err(format!("the quorum has no leader for {DEADLINE:?}"))
+        retry(async || match active_controller(self.cluster).await? {
+            Some((id, _)) if self.is_running(id) => Ok(id),
+            _ => Err("the quorum has no leader".to_owned()),
+        })
+        .await
     }
 
     /// Restarts a node. It stays down for long enough that another controller can be elected.

@@ -7,9 +7,8 @@ use kafka_protocol::messages::ProduceRequest;
 use ottla_client::admin::NewTopic;
 use ottla_metadata::MetadataImage;
 use ottla_wire::base::TopicPartition;
-use tokio::time::{Instant, sleep};
 
-use super::{BACKOFF, DEADLINE};
+use super::{DEADLINE, ensure, retry};
 use crate::check::availability::{current_image, wait_until};
 use crate::check::observer::{describe, machine_of};
 use crate::disk::SimDisk;
@@ -67,31 +66,28 @@ impl Operator<'_> {
         let mut topic = with_settings(with_settings(NewTopic::new(PROBE, 1), &defaults), settings);
         topic.assignments = vec![replicas.iter().map(|id| i32::from(*id)).collect()];
         self.env.log(format!("create {PROBE} on {replicas:?}"));
-        let deadline = Instant::now() + DEADLINE;
-        loop {
-            // the metadata shows the result, also of an attempt without a response
+        retry(async || {
             let admin = self.cluster.admin()?;
             let result = admin.create_topics(std::slice::from_ref(&topic), false).await;
-            if current_image(self.cluster).topic(PROBE).is_some() {
-                return Ok(());
-            }
-            if Instant::now() > deadline {
-                return Err(format!("no topic can be created: {result:?}"));
-            }
-            sleep(BACKOFF).await;
-        }
+            ensure(self.has_probe(), || format!("no topic can be created: {result:?}"))
+        })
+        .await
     }
 
     pub(super) async fn delete_probe(&self) -> Done {
-        let deadline = Instant::now() + DEADLINE;
-        while current_image(self.cluster).topic(PROBE).is_some() {
-            let result = self.cluster.admin()?.delete_topics(&[PROBE]).await;
-            if Instant::now() > deadline {
-                return Err(format!("{PROBE} cannot be deleted: {result:?}"));
-            }
-            sleep(BACKOFF).await;
+        if !self.has_probe() {
+            return Ok(());
         }
-        Ok(())
+        retry(async || {
+            let result = self.cluster.admin()?.delete_topics(&[PROBE]).await;
+            ensure(!self.has_probe(), || format!("{PROBE} cannot be deleted: {result:?}"))
+        })
+        .await
+    }
+
+    /// Asks the metadata, which also shows the result of a request that got no response.
+    fn has_probe(&self) -> bool {
+        current_image(self.cluster).topic(PROBE).is_some()
     }
 
     pub(super) fn probe_leader(&self) -> Option<HostId> {
@@ -110,16 +106,8 @@ impl Operator<'_> {
     /// Writes a record with `acks=all`, and returns its offset. A retry may write it twice.
     pub(super) async fn write(&self, key: &str, value: &[u8]) -> Result<i64, String> {
         let request = produce_request(&probe(), Some(key.as_bytes()), value).with_acks(ALL);
-        let deadline = Instant::now() + DEADLINE;
-        loop {
-            match self.produce(request.clone(), ATTEMPT_TIMEOUT).await {
-                Err(why) if Instant::now() > deadline => {
-                    return Err(format!("{PROBE} takes no write in {DEADLINE:?}: {why}"));
-                }
-                Err(_) => sleep(BACKOFF).await,
-                written => return written,
-            }
-        }
+        let written = retry(async || self.produce(request.clone(), ATTEMPT_TIMEOUT).await).await;
+        written.map_err(|why| format!("{PROBE} takes no write: {why}"))
     }
 
     /// Returns how many bytes one fetch from `offset` gets, which must be some.

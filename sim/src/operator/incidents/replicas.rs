@@ -8,7 +8,7 @@ use ottla_client::admin::OffsetSpec;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::probe::probe;
-use super::{BACKOFF, DEADLINE};
+use super::{BACKOFF, DEADLINE, ensure, retry};
 use crate::check::availability::wait_until;
 use crate::check::replica;
 use crate::machine::Shutdown;
@@ -126,15 +126,12 @@ impl Operator<'_> {
 
     /// Asks for unclean elections until `node` leads.
     async fn insist_on_leader(&self, node: HostId) -> Done {
-        let deadline = Instant::now() + DEADLINE;
         self.env.log(format!("elect node {node} uncleanly"));
-        while self.probe_leader() != Some(node) {
+        retry(async || {
             let result = self.cluster.admin()?.elect_leaders(Some(&[probe()]), true).await;
-            if Instant::now() > deadline {
-                return Err(format!("the only running replica is not elected: {result:?}"));
-            }
-            sleep(BACKOFF).await;
-        }
-        Ok(())
+            let leads = self.probe_leader() == Some(node);
+            ensure(leads, || format!("the only running replica is not elected: {result:?}"))
+        })
+        .await
     }
 }
