@@ -179,6 +179,23 @@ impl Requester {
         }
     }
 
+    /// Logs a deletion that has timed out, with the requested offset of each partition. The leader
+    /// has deleted the records all the same.
+    pub fn deleted_records_unconfirmed<'a>(
+        &self,
+        offsets: impl Iterator<Item = (&'a str, i32, i64)>,
+    ) {
+        let Self { principal, client, address } = self;
+        let offsets =
+            offsets.map(|(topic, partition, offset)| PartitionOffset(topic, partition, offset));
+        if let Some(before) = summarize(offsets) {
+            tracing::warn!(
+                before, principal, client, %address,
+                "records deleted, but not yet on every replica that may become leader"
+            );
+        }
+    }
+
     /// Logs offsets committed by a non-member of the group; `to` holds the requested offsets.
     pub fn set_offsets(
         &self,

@@ -6,13 +6,14 @@ use kafka_protocol::messages::delete_records_response::{
     DeleteRecordsPartitionResult, DeleteRecordsTopicResult,
 };
 use kafka_protocol::messages::{DeleteRecordsRequest, DeleteRecordsResponse};
+use ottla_log::partition::PartitionError;
 use ottla_wire::base::{HashMap, Offset};
 
 use super::{Request, targets};
 use crate::partition::messages::DeleteRecords;
 use crate::storage::replies::DeleteRecordsReply;
 
-/// Responds once the ISR of every partition has deleted the records, or the timeout has passed.
+/// Responds once every replica that may lead has deleted the records, or the timeout has passed.
 pub(crate) fn handle(mut request: Request) {
     let Ok(mut body) = request.decode::<DeleteRecordsRequest>() else { return };
     dedup(&mut body);
@@ -43,12 +44,17 @@ async fn serve(request: Request, body: DeleteRecordsRequest) {
     let (ports, replies) = targets::gather(body.topics.iter().map(|t| t.partitions.len()).sum());
     let requested =
         body.topics.iter().flat_map(|topic| topic.partitions.iter().map(move |p| (topic, p)));
-    for ((topic, partition), reply) in requested.zip(ports) {
+    for ((topic, partition), reply) in requested.clone().zip(ports) {
         let target = request.target_by_name(&image, topic.name.as_str(), partition.partition_index);
         let message = DeleteRecords { before: Offset(partition.offset), timeout_ms, reply };
         targets::deliver(&request.node, &target, message);
     }
     let Ok(replies) = replies.await else { return };
+    let unconfirmed =
+        requested.zip(&replies).filter(|(_, reply)| **reply == Err(PartitionError::TimedOut));
+    request.requester().deleted_records_unconfirmed(
+        unconfirmed.map(|((topic, it), _)| (topic.name.as_str(), it.partition_index, it.offset)),
+    );
     let mut replies = replies.into_iter();
     let topics = body.topics.into_iter().map(|topic| {
         let partitions = topic.partitions.iter().zip(&mut replies);
