@@ -38,7 +38,10 @@ pub(super) struct Inbound {
     pub(super) controller: ArcSwapOption<Recipient<ForwardedBatch>>,
     /// Whether a request from another cluster has been logged.
     has_logged_foreign: AtomicBool,
-    waiting_log: WaitLog,
+    /// Limits the lines about processes that wait for a broker to be fenced.
+    applicant_log: WaitLog,
+    /// Limits the lines about controllers that have the address of a voter.
+    address_log: WaitLog,
 }
 
 fn now(response: EnvelopeResponse) -> BoxFuture<EnvelopeResponse> {
@@ -52,9 +55,16 @@ impl Inbound {
         status: Arc<NodeStatus>,
         sessions: Arc<ObserverSessions>,
     ) -> Self {
-        let (controller, has_logged_foreign) = (ArcSwapOption::empty(), AtomicBool::new(false));
-        let waiting_log = WaitLog::default();
-        Self { identity, directory, status, sessions, controller, has_logged_foreign, waiting_log }
+        Self {
+            identity,
+            directory,
+            status,
+            sessions,
+            controller: ArcSwapOption::empty(),
+            has_logged_foreign: AtomicBool::new(false),
+            applicant_log: WaitLog::default(),
+            address_log: WaitLog::default(),
+        }
     }
 
     /// Has this node's controller decide forwarded commands; `None` if it does not.
@@ -170,7 +180,7 @@ impl Inbound {
             Ok(()) => Ok(()),
             Err(Refusal::Running) => Err(DUPLICATE),
             Err(Refusal::InSession) => {
-                if self.waiting_log.allows(monotonic_ms()) {
+                if self.applicant_log.allows(monotonic_ms()) {
                     tracing::info!(
                         node = %sender.node_id,
                         "a process with other log directories waits until the registered broker \
@@ -194,7 +204,7 @@ impl Inbound {
         else {
             return true;
         };
-        if self.waiting_log.allows(monotonic_ms()) {
+        if self.address_log.allows(monotonic_ms()) {
             tracing::warn!(
                 node = %id,
                 %voter,
