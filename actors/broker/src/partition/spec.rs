@@ -116,6 +116,13 @@ impl TopicSpec {
         Self { topic_id, rules, log, replicated_log, records, schemas, max_waiting_bytes }
     }
 
+    /// Keeps the topic's files readable for the previous release.
+    pub(crate) fn allow_rollback(&mut self) {
+        for config in [&mut self.log, &mut self.replicated_log] {
+            Arc::make_mut(config).may_roll_back = true;
+        }
+    }
+
     /// What it takes to open the log of one of the topic's partitions.
     pub(crate) fn log_spec(&self, partition: TopicPartition) -> LogSpec {
         let config = Arc::clone(&self.log);

@@ -143,7 +143,7 @@ impl Planner<'_> {
         }
         let overrides = overrides_on(self.settings, self.image, self.broker, &topic.name);
         let config = topic_config(self.settings, &overrides);
-        let spec = TopicSpec::new(
+        let mut spec = TopicSpec::new(
             &topic.name,
             topic.id,
             &config,
@@ -151,6 +151,9 @@ impl Planner<'_> {
             self.settings,
             self.is_durable,
         );
+        if self.image.metadata_level() <= MetadataLevel::FLOOR {
+            spec.allow_rollback();
+        }
         out.extend(indexes.into_iter().filter_map(|index| self.hosted(topic, index, &spec)));
     }
 
@@ -188,9 +191,6 @@ impl Planner<'_> {
         }
         if let Some(restored_ms) = self.image.restored_ms(topic.id, self.broker) {
             Arc::make_mut(&mut spec.log).restored_ms = Some(restored_ms);
-        }
-        if self.image.metadata_level() <= MetadataLevel::FLOOR {
-            Arc::make_mut(&mut spec.log).may_roll_back = true;
         }
         spec.rules.mirrored_end = self.image.mirrored_end(topic.id, index);
         if self.image.is_merging(topic.id, index)
