@@ -124,7 +124,7 @@ impl fmt::Display for Notice {
             ),
             Self::Controller { listeners } => write!(
                 f,
-                "controller listener {}: not opened, the controller is part of this process",
+                "controller listener {}: not opened, because no other node connects to it",
                 listeners.join(", ")
             ),
         }

@@ -1,5 +1,7 @@
 //! Checks a cluster for transactions that block `read_committed` consumers.
 
+use std::collections::BTreeSet;
+
 use ottla_client::Admin;
 use ottla_client::admin::ResourceKind;
 use ottla_log::storage::check::Severity;
@@ -43,7 +45,9 @@ pub(super) async fn check(admin: &Admin) -> Option<Section> {
         }
     };
     let now_ms = now_ms();
-    let count = survey.open.len() + survey.unreadable.len();
+    // The survey lists a transaction once for each of its partitions.
+    let producers: BTreeSet<_> = survey.open.iter().map(|it| it.producer.producer_id).collect();
+    let count = producers.len() + survey.unreadable.len();
     section.summary = format!("{count} open");
     if let Some(what) = survey.omission() {
         section.add(Severity::Note, "cluster", what, "");

@@ -32,11 +32,14 @@ pub(crate) fn run(arguments: &Arguments) -> Result<ExitCode, Failure> {
     let missed = notices.iter().filter(|notice| notice.not_needed().is_none());
     plan.warnings.extend(missed.map(ToString::to_string));
     plan.refusals.extend(refusals);
-    let code = if plan.refusals.is_empty() { ExitCode::SUCCESS } else { ExitCode::FAILURE };
     print_each("", plan.summary)?;
     print_each("warning: ", plan.warnings)?;
+    if plan.refusals.is_empty() {
+        print("the dry run found nothing that would stop the start\n")?;
+        return Ok(ExitCode::SUCCESS);
+    }
     print_each(REFUSED, plan.refusals)?;
-    Ok(code)
+    Ok(ExitCode::FAILURE)
 }
 
 fn print_each(label: &str, lines: Vec<String>) -> Result<(), Failure> {
