@@ -21,7 +21,9 @@ SHARE = PARTITIONS * 3 // 4
 RECORDS_PER_SECOND = 1_000
 
 
-def p99_during(producer: Producer, work: Callable[[], object]) -> float:
+def p99_during(
+    producer: Producer, work: Callable[[], object], partitions: int = PARTITIONS
+) -> float:
     """Produces at a steady rate until `work` returns. Returns the p99 in milliseconds."""
     latencies: list[float] = []
 
@@ -35,7 +37,7 @@ def p99_during(producer: Producer, work: Callable[[], object]) -> float:
         sent = 0
         while not working.done():
             while sent < (time.monotonic() - began) * RECORDS_PER_SECOND:
-                index = sent % PARTITIONS
+                index = sent % partitions
                 producer.produce(TOPIC, bytes(200), partition=index, on_delivery=delivered)
                 sent += 1
             producer.poll(0.001)

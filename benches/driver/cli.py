@@ -46,6 +46,7 @@ MODULES = {
     "quotas": "quotas",
     "shared-quota": "sharing",
     "balancer": "balancer",
+    "catch-up": "catch_up",
     "many-partitions": "partitions",
     "crash": "crash",
     "client-cpu": "client_cpu",
@@ -61,7 +62,8 @@ MODULES = {
     "soak": "soak",
 }
 NEED_LIBRDKAFKA = {
-    "applications", "balancer", "callgrind", "durable", "periods", "quotas", "soak", "transactions"
+    "applications", "balancer", "callgrind", "catch_up", "durable", "periods", "quotas", "soak",
+    "transactions",
 }
 MATRIX_ROWS = "startup|rss|x150-p16-acks1|x16-p16-acks1|x1000-p16|64conn|tail|p1-1conn|topics|conns"
 # What `all` runs: the file's name, the arguments, and the minutes that it takes on two cores.
@@ -76,6 +78,7 @@ PUBLISHED = [
     ("failover", "failover", 4),
     ("replicated", "replicated --without-kafka", 1),
     ("many-partitions", "many-partitions --without-kafka", 2),
+    ("catch-up", "catch-up", 2),
     ("cold", "cold --fill 2e9", 2),
     ("backup", "backup --only load", 1),
     ("restore", "restore", 2),

@@ -8,7 +8,7 @@ import ssl
 import struct
 import subprocess
 import sys
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import ExitStack, contextmanager, suppress
 from dataclasses import dataclass, field
 from pathlib import Path
@@ -52,6 +52,8 @@ class Setup:
     fsync: bool = False
     # Whether Ottla runs as after a plain `ottla start`: with HTTP, and without a controller's port.
     is_standalone: bool = False
+    # Given the port of a listener for other brokers, returns the port to advertise for it.
+    relay: Callable[[int], int] | None = None
 
 
 @dataclass(eq=False)
@@ -84,10 +86,11 @@ class Cluster:
         voters = ",".join(f"{it}@127.0.0.1:{self.controller_ports[it]}" for it in self.nodes)
         protocol = "SSL" if stores else "PLAINTEXT"
         listener = f"{protocol}://127.0.0.1:{self.ports[node]}"
+        listeners = f"{listener},CONTROLLER://127.0.0.1:{self.controller_ports[node]}"
         # The short delay returns the space of a deleted topic before the next measurement.
         text = f"""process.roles=broker,controller node.id={node} log.dirs={self.root}/{node}
             controller.quorum.voters={voters} controller.listener.names=CONTROLLER
-            listeners={listener},CONTROLLER://127.0.0.1:{self.controller_ports[node]}
+            listeners={listeners}
             advertised.listeners={listener} inter.broker.listener.name={protocol}
             min.insync.replicas={min(count, 2)} offsets.topic.replication.factor={count}
             group.initial.rebalance.delay.ms=0 log.segment.delete.delay.ms=1000"""
@@ -96,6 +99,12 @@ class Cluster:
         is_standalone = self.setup.is_standalone and not self.is_kafka
         if is_standalone:
             text = f"listeners={listener} log.dirs={self.root}/0 log.segment.delete.delay.ms=1000"
+        if self.setup.relay:
+            port = free_port()
+            protocols = "PLAINTEXT:PLAINTEXT,CONTROLLER:PLAINTEXT,PEER:PLAINTEXT"
+            text += f""" inter.broker.listener.name=PEER listener.security.protocol.map={protocols}
+                listeners={listeners},PEER://127.0.0.1:{port}
+                advertised.listeners={listener},PEER://127.0.0.1:{self.setup.relay(port)}"""
         if stores:
             text += f""" listener.security.protocol.map=SSL:SSL,CONTROLLER:PLAINTEXT
                 ssl.keystore.type=PEM ssl.keystore.location={stores}/node.pem
