@@ -92,6 +92,12 @@ fn a_rewind_repeats_exactly_what_it_announces_also_after_a_restore() {
 
 #[test]
 #[ignore = "full"]
+fn a_trim_and_a_replacement_beside_a_node_that_is_down_lose_nothing() {
+    run(2, "trim_beside_a_stopped_node replacement_gets_a_new_id");
+}
+
+#[test]
+#[ignore = "full"]
 fn the_shop_moves_to_a_standby_and_back() {
     run(1, "planned_move_and_return failover_and_return");
 }

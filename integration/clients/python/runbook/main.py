@@ -12,6 +12,7 @@ from pathlib import Path
 
 import advice  # noqa: F401 (registers its procedures)
 import growth  # noqa: F401 (registers its procedure)
+import lasting  # noqa: F401 (registers its procedures)
 import outages  # noqa: F401 (registers its procedures)
 import rewinds  # noqa: F401 (registers its procedures)
 import standby  # noqa: F401 (registers its procedures)
