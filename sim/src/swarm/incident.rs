@@ -67,7 +67,8 @@ impl Incident {
             (Self::FormerVoter, 7, is_cluster && topology.is_controller(1)),
             (Self::DeadDisk, 6, is_cluster),
             (Self::Trim, 6, is_cluster),
-            (Self::UncleanElection, 8, is_cluster),
+            // the files of the previous release's level have no cleaned end
+            (Self::UncleanElection, 8, is_cluster && !topology.holds_level),
             (Self::ColdBacklog, 5, is_cluster),
             // tenants throttle the moves of each broker
             (Self::BusyMove, 8, is_cluster && !runs(Workload::Administration)),
