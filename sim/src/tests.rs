@@ -136,6 +136,11 @@ fn a_single_broker_keeps_what_follows_a_lost_page_and_moves_a_log_with_a_lost_ta
 }
 
 #[test]
+fn a_trim_on_a_full_disk_is_confirmed_only_if_it_survives_a_kill() {
+    single::trim_on_full_disk().assert_holds();
+}
+
+#[test]
 fn consumers_reach_the_end_of_a_single_brokers_log_that_has_lost_its_tail() {
     single::lost_tail().assert_holds();
 }

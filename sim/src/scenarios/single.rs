@@ -7,7 +7,7 @@ use futures_util::future::try_join;
 use ottla_client::NewRecord;
 use ottla_client::admin::{ConfigChange, NewTopic, ResourceKind};
 use ottla_wire::base::{Offset, TopicPartition};
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 
 use super::driver::{Driver, MOMENT, text, until};
 use super::{Scenario, Step, Stop, require};
@@ -207,4 +207,19 @@ async fn lose_tail(driver: &Driver<'_>) -> Step {
     driver.boot(&[BROKER]).await?;
     until("the offsets are skipped", || driver.disk(BROKER).log_end(&driver.partition) >= Some(5))
         .await
+}
+
+/// Records are trimmed while the disk takes no write at all, and the broker is then killed.
+pub(crate) fn trim_on_full_disk() -> Scenario {
+    Scenario::new(1, async |driver| {
+        driver.write_batches(5).await?;
+        let (admin, clients) = (driver.cluster.admin()?, &driver.cluster.clients);
+        driver.disk(BROKER).set_full(true);
+        let trim = clients.delete_records_before(&admin, &driver.partition, Offset(3));
+        // the trim may be refused until the client gives up
+        _ = timeout(Duration::from_secs(1), trim).await;
+        driver.shut_down(BROKER, Shutdown::Kill).await;
+        driver.disk(BROKER).set_full(false);
+        driver.boot(&[BROKER]).await
+    })
 }

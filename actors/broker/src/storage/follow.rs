@@ -457,10 +457,10 @@ impl Slot {
             let start = message.leader_start.min(self.log.log().log_end_offset());
             if start > self.log.log().log_start_offset() {
                 self.log.advance_log_start(start)?;
+                is_trimmed = self.log.log().has_segment_below_start();
                 // The next fetch reports this offset, which may complete a DeleteRecords request.
                 dir.update_log_checkpoints(self.log.log());
                 dir.write_log_starts()?;
-                is_trimmed = self.log.log().has_segment_below_start();
             }
             Ok(())
         });

@@ -521,19 +521,12 @@ impl LogDir {
     /// Blocks on fsync.
     ///
     /// # Errors
-    /// Fails if the directory is offline. A full disk only leaves the write to the next checkpoint,
-    /// because deleting records is the way to free it.
+    /// Fails if the directory is offline, or full beyond its reserve. The deletion must then not be
+    /// confirmed, but its segments must still be removed, because that is the way to free the disk.
     pub fn write_log_starts(&self) -> Result<(), StorageError> {
         self.env.health.check()?;
         let _alone = self.writing.lock();
-        if let Err(error) = self.write_if_changed(Checkpoint::LogStart) {
-            self.env.health.check()?;
-            tracing::warn!(
-                %error,
-                "cannot checkpoint the log start offsets yet: a crash may undo deletions of records"
-            );
-        }
-        Ok(())
+        self.write_if_changed(Checkpoint::LogStart)
     }
 
     /// Durably clears the checkpoint and journal entries of an earlier log of the same name. Call
