@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use ottla_client::machine::fetcher::DecompressionLimits;
 use ottla_client::{Client, ClientConfig};
-use ottla_inspect::records::SampleCache;
+use ottla_inspect::records::KeyCache;
 use ottla_runtime::fit_memory_limit;
 use ottla_wire::base::HashMap;
 use parking_lot::Mutex;
@@ -28,6 +28,8 @@ const WORKER_BYTES: usize = 32 << 20;
 const READER_BYTES: usize = 16 << 20;
 /// The largest decompressed batch, as for any consumer.
 const BATCH_BYTES: usize = 1 << 30;
+/// What is kept about where the keys of compacted topics lie.
+const KEY_INDEX_BYTES: usize = 32 << 20;
 const MAX_SEARCHES: usize = 32;
 const MAX_TAILS: usize = 64;
 /// The most clients that are kept for further requests of the same user and address.
@@ -68,7 +70,7 @@ impl Default for Options {
 
 /// A bound on something that requests hold. Beyond it they fail at once, with status 429.
 pub(crate) struct Limit {
-    free: Arc<Semaphore>,
+    pub(crate) free: Arc<Semaphore>,
     pub(crate) most: usize,
     what: &'static str,
 }
@@ -103,7 +105,7 @@ pub(crate) struct State {
     pub(crate) memory: Limit,
     pub(crate) decompression: Arc<DecompressionLimits>,
     pub(crate) unsent: Unsent,
-    pub(crate) key_samples: SampleCache,
+    pub(crate) keys: KeyCache,
     pub(crate) searches: Limit,
     pub(crate) tails: Limit,
     /// The turns of work that runs beside the HTTP thread.
@@ -137,7 +139,7 @@ impl State {
                 turn: Mutex::new(()),
             }),
             unsent,
-            key_samples: SampleCache::default(),
+            keys: KeyCache::new(fit_memory_limit(KEY_INDEX_BYTES, 64)),
             searches,
             tails,
             workers,

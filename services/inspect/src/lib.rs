@@ -41,6 +41,7 @@ pub mod views;
 pub mod waiting_jobs;
 
 pub use error::{Error, OUTDATED};
+pub use fetch::Reader;
 
 /// Formats a count with its noun: `1 partition`, `3 partitions`.
 pub fn counted(count: usize, what: &str) -> String {

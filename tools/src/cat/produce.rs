@@ -24,6 +24,8 @@ use crate::schemas::encoder_for;
 const BUFFER: usize = 128 << 10;
 /// The number of chunks read ahead of the producer.
 const READ_AHEAD: usize = 4;
+/// The partitioner of librdkafka that ignores keys.
+const RANDOM: &str = "random";
 
 /// The source of the messages.
 enum Input {
@@ -144,13 +146,14 @@ fn read(mut input: Box<dyn Read + Send>, delimiter: Vec<u8>, most: usize) -> mps
 /// Produces all input and reports every message that fails.
 pub(super) async fn produce(
     options: &Options,
-    config: ProducerConfig,
+    mut config: ProducerConfig,
     properties: &Properties,
     out: &mut Out,
 ) -> Result<(), Stop> {
     if options.delimiter.is_empty() {
         return Err(fatal("-P needs a non-empty delimiter (-D)"));
     }
+    config.batching.ignore_keys |= properties.get("partitioner") == Some(RANDOM);
     let input = input(options)?;
     let most = config.batching.max_request_size;
     let nowhere = lacks_partition(options, config.client.clone()).await?;
@@ -309,7 +312,8 @@ impl Sender<'_> {
             };
             let encoder = encoder_for(&target, None, self.properties.clone(), &[]).await;
             self.encoder = Some(encoder.map_err(refused)?).filter(|it| it.review.has_schema());
-            self.placer = Some(target.placer(self.properties.get("partitioner"))?);
+            let partitioner = self.properties.get("partitioner").filter(|it| *it != RANDOM);
+            self.placer = Some(target.placer(partitioner)?);
         }
         if let Some(mut encoder) = self.encoder.take() {
             let encode = move || {

@@ -30,7 +30,7 @@ pub(crate) async fn encoder_for(
     encoder.review.heed(ignored);
     encoder.review.report = Some(|warning| eprintln!("WARN {warning}"));
     if url.is_some() || may_read_schemas(target).await {
-        encoder.review.find_schemas().await?;
+        encoder.review.find_schemas(&target.placer(None)?).await?;
     }
     Ok(encoder)
 }

@@ -72,7 +72,7 @@ fn spec() -> Spec {
             "source",
             "Encode JSON values: latest, an id, subject[:version], or a file to register.",
         )
-        .more("Add #Name for a Protobuf message other than the first. Default: the topic's latest.")
+        .more("Add #Name to choose a Protobuf message. Default: the topic's latest.")
         .ottla_only()
         .value("key-schema", Kind::Text, "source", "The same for keys.")
         .ottla_only()

@@ -4,13 +4,15 @@ use std::pin::pin;
 
 use futures_util::FutureExt;
 use ottla_client::{Admin, ProducerConfig};
+use ottla_inspect::records::SCHEMA;
 use ottla_inspect::redrive::{
     Obstacle, PRODUCER_DEFAULTS, Redrive, RedriveError, RedriveRequest, Redriven,
 };
 use serde_json::json;
 
-use crate::clients::producing;
+use crate::clients::producing::{self, Target};
 use crate::kit::{Action, Kind, Out, ParsedArgs, Spec, Stop, Tool, block_on, counted, signalled};
+use crate::schemas::encoder_for;
 
 /// The definition of `ottla redrive`.
 pub const TOOL: Tool = Tool {
@@ -46,6 +48,7 @@ fn spec() -> Spec {
             "Pass over dead letters whose source is deleted, outdated or not allowed.",
         )
         .flag("overwrite", "Also redrive records whose key has changed in a compacted topic.")
+        .ignore(&[SCHEMA])
         .flag("dry-run", "Only count what would be redriven.")
         .bootstrap()
         .command_config()
@@ -80,6 +83,11 @@ fn run(given: &ParsedArgs, out: &mut Out) -> Result<(), Stop> {
     block_on(async {
         let admin = &Admin::start(config.client.clone())?;
         let mut redrive = Redrive::prepare(admin, group, &request).await.map_err(explain)?;
+        if let Some(to) = &request.to {
+            let (target, ignored) = (Target::connect(&config, to).await?, given.values("ignore"));
+            redrive.encoder =
+                Some(encoder_for(&target, None, given.properties()?, &ignored).await?);
+        }
         if !request.dry_run {
             redrive.start_producer(config).await?;
         }
@@ -107,6 +115,9 @@ fn with_remedy(given: &ParsedArgs, group: &str, error: &RedriveError) -> Stop {
         }
         RedriveError::Blocked { obstacle: Obstacle::Superseded(..), .. } => {
             format!("{error}; --overwrite writes the old value again, and {SKIP}")
+        }
+        RedriveError::Blocked { obstacle: Obstacle::Misfit(_), .. } => {
+            format!("{error}; {SKIP}, and --ignore {SCHEMA} sends them as they are")
         }
         RedriveError::Blocked { .. } => format!("{error}; {SKIP}"),
         RedriveError::Failed(_) => error.to_string(),

@@ -6,8 +6,6 @@ use ottla_config::spelling::{date_ms, utc};
 
 const DAY_MS: i64 = 86_400_000;
 const DATE_LENGTH: usize = "2027-01-31".len();
-/// The year 2070 begins on this day. Spreadsheets count from 1900, and give 2000 this number.
-const FIRST_UNLIKELY_DAY: i64 = 36_525;
 /// The last day of the year 9999, which often stands for "never".
 const LAST_DAY: i64 = 2_932_896;
 /// The seconds up to 26 April 1970. A present time lands there if it is read in a finer unit.
@@ -85,11 +83,7 @@ impl Time {
     pub(super) fn doubt(self, number: i64) -> Option<String> {
         let (is_unlikely, unit) = match self {
             Self::OfDay(_) => return None,
-            // The end of a distant year often stands for "never".
-            Self::Date => {
-                let is_never = || self.text(number).is_some_and(|it| it.ends_with("-12-31"));
-                (number >= FIRST_UNLIKELY_DAY && !is_never(), "days")
-            }
+            Self::Date => (number > LAST_DAY && number != i64::from(i32::MAX), "days"),
             Self::Timestamp(digits) | Self::LocalTimestamp(digits) => {
                 let per_day = DAY_MS / 1000 * 10_i64.pow(digits.into());
                 let seconds = number / 10_i64.pow(digits.into());
@@ -172,7 +166,7 @@ mod tests {
     fn a_number_in_another_unit_is_doubted() {
         let seconds = 1_798_911_471;
         for (time, wrong, right) in [
-            (Time::Date, [20_260_131, 46_053], [20_484, LAST_DAY]),
+            (Time::Date, [20_260_131, seconds], [38_351, LAST_DAY]),
             (Time::Timestamp(3), [seconds, seconds * 1_000_000], [seconds * 1000, 20 * DAY_MS]),
             (Time::LocalTimestamp(6), [seconds, seconds * 1000], [seconds * 1_000_000, 0]),
         ] {

@@ -8,7 +8,7 @@ use ottla_integration::tools::{Go, Java, Python};
 use ottla_integration::{ClientProgram, OttlaOptions, poll_until};
 use serde_json::{Value, json};
 
-use super::fixture::Fixture;
+use super::fixture::{Fixture, text};
 use crate::compaction::EAGER;
 
 const PRODUCE: &str = "--key-separator : --reader-property null.marker=NULL";
@@ -130,6 +130,82 @@ fn a_new_key_follows_the_others_only_in_a_compacted_topic_and_without_a_named_pa
     assert!(!follows(&format!("produce table {keyed} --partitioner murmur2"), "table"));
     assert!(!follows(&format!("console-producer --topic table {keyed}"), "table"));
     assert!(follows("cat -P -t log -K : -X partitioner=consistent_random", "log"));
+    for name in ["random", "consistent_random"] {
+        place.out(&format!("cat -P -t new-{name} -K : -X partitioner={name}"), "k:v\n");
+        assert_eq!(records(&place, &format!("new-{name}")).len(), 1);
+    }
+}
+
+/// The keys, each with its partition, whose last record there has a value.
+fn live(place: &Fixture, topic: &str) -> BTreeSet<String> {
+    let mut live = BTreeSet::new();
+    for record in records(place, topic) {
+        let home = format!("{} {}", record["key"], record["partition"]);
+        _ = if record["value"].is_null() { live.remove(&home) } else { live.insert(home) };
+    }
+    live
+}
+
+#[test]
+fn a_tombstone_finds_a_key_that_the_sample_misses() {
+    let place = fixture();
+    let lines = |keys: std::ops::Range<i32>, value: &str| -> String {
+        keys.map(|n| format!("{n:0>100}:{value}\n")).collect()
+    };
+    place.out("topics create t --partitions 2 --config cleanup.policy=compact", "");
+    let value = "v".repeat(1000);
+    for (keys, name) in [(100..1500, "crc32"), (0..30, "murmur2"), (1500..2100, "crc32")] {
+        place.out(&format!("produce t {PRODUCE} --partitioner {name}"), &lines(keys, &value));
+    }
+    place.out(&format!("produce t {PRODUCE}"), &lines(0..15, "NULL"));
+    for n in 15..30 {
+        let body = json!({"records": [{"key": format!("{n:0>100}"), "value": null}]});
+        place.broker.http().post("/api/topics/t/records", &body).ok();
+    }
+    assert_eq!(live(&place, "t").len(), 2000);
+}
+
+#[test]
+fn a_key_keeps_the_schema_id_that_its_topic_has() {
+    let place = fixture();
+    let http = place.broker.http();
+    let register = |topic: &str, doc: &str| {
+        let fields = json!([{"name": "id", "type": "int"}]);
+        let schema = json!({"type": "record", "name": "K", "doc": doc, "fields": fields});
+        let body = json!({"schema": schema.to_string()});
+        http.post(&format!("/subjects/{topic}-key/versions"), &body).ok();
+    };
+    let options = "--key-separator = --reader-property null.marker=NULL";
+    register("framed", "first");
+    for topic in ["framed", "plain"] {
+        let create = "--partitions 3 --config cleanup.policy=compact";
+        place.out(&format!("topics create {topic} {create}"), "");
+        place.out(&format!("produce {topic} {options}"), "{\"id\":1}=a\n{\"id\":2}=b\n");
+        register(topic, "second");
+        place.out(&format!("produce {topic} {options}"), "{\"id\":1}=NULL\n");
+        let tombstone = json!({"records": [{"key": {"id": 2}, "value": null}]});
+        http.post(&format!("/api/topics/{topic}/records"), &tombstone).ok();
+        assert_eq!(live(&place, topic), BTreeSet::new(), "{topic}");
+    }
+    place.out(&format!("produce framed {options} --key-schema latest"), "{\"id\":3}=c\n");
+    let mixed = place.run(&format!("produce framed {options}"), "{\"id\":3}=NULL\n");
+    assert!(text(&mixed.stderr).contains("differ in their schema ids"), "{mixed:?}");
+}
+
+#[test]
+fn a_resend_brings_an_old_value_back_only_on_request() {
+    let place = fixture();
+    place.out("topics create t --partitions 1 --config cleanup.policy=compact", "");
+    place.out(&format!("produce t {PRODUCE}"), "k:old\nk:new\n");
+    let resend = |offset: &str, query: &str| {
+        let body = json!({"records": [{"partition": 0, "offset": offset}]});
+        place.broker.http().post(&format!("/api/topics/t/resend{query}"), &body)
+    };
+    let refused = resend("0", "");
+    assert!(refused.status == 409 && refused.body.contains("[overwrite]"), "{refused:?}");
+    resend("1", "").ok();
+    resend("0", "?ignore=overwrite").ok();
+    assert_eq!(records(&place, "t").len(), 4);
 }
 
 #[test]

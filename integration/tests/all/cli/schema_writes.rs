@@ -124,6 +124,42 @@ fn an_edited_copy_may_have_a_field_of_a_newer_version() {
 }
 
 #[test]
+fn a_value_becomes_the_protobuf_message_that_its_topic_has() {
+    let place = Fixture::with(OttlaOptions::default().with_http());
+    let http = place.broker.http();
+    let schema = r#"syntax = "proto3"; message A { int32 id = 1; } message B { int32 id = 1; }"#;
+    http.post("/subjects/t-value/versions", &json!({"schemaType": "PROTOBUF", "schema": schema}))
+        .ok();
+    let line = "{\"id\":1}\n";
+    assert_refused(&place, "produce t", line, "latest#NAME");
+    for options in [" --schema latest#B", " --schema latest", ""] {
+        place.out(&format!("produce t{options}"), line);
+    }
+    http.post("/api/topics/t/records", &json!({"records": [{"value": {"id": 1}}]})).ok();
+    let export = http.get("/api/topics/t/export").body;
+    assert_eq!(export.matches(r#""message":"B""#).count(), 4, "{export}");
+    place.out("produce t --schema latest#A", line);
+    assert_refused(&place, "produce t", line, "has records of several");
+}
+
+#[test]
+fn a_redrive_to_another_topic_heeds_its_schema() {
+    let options = OttlaOptions::default().with_http().set("offsets.topic.num.partitions", 1);
+    let place = Fixture::with(options.set("transaction.state.log.num.partitions", 1));
+    register(&place, "orders", json!([{"name": "cents", "type": "long"}]));
+    place.out("topics create orders --partitions 1", "");
+    place.out("topics create dlq --partitions 1", "");
+    let origin = ["group=g", "topic=jobs", "partition=0", "offset=0"];
+    let headers: String = origin.map(|it| format!(" --header ottla.error.{it}")).concat();
+    place.out(&format!("produce dlq{headers}"), "{\"cents\":1}\ntea\n");
+    assert_refused(&place, "redrive g --from dlq --to orders", "", "--ignore schema");
+    let body = json!({"from": "dlq", "to": "orders"});
+    assert_eq!(place.broker.http().post("/api/groups/g/redrive", &body).status, 409);
+    place.broker.http().post("/api/groups/g/redrive?ignore=schema", &body).ok();
+    assert_eq!(values(&place, "orders"), [r#"1 {"cents":1}"#, "null tea"]);
+}
+
+#[test]
 fn a_line_has_a_limit() {
     assert_refused(&Fixture::new(), "produce t", &"a".repeat(33 << 20), "line 1 is longer than");
 }

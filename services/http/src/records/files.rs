@@ -60,12 +60,13 @@ pub(super) async fn import(
     placement: web::Query<Placement>,
     RawBody(file): RawBody,
 ) -> ApiResult<web::Json<Value>> {
-    let target = Target::find(&caller, &topic, &ignore).await?;
+    let placer = placement.placer(&caller).await?;
+    let target = Target::find(&caller, &topic, &ignore, &placer).await?;
     let max_bytes = caller.options().max_body_bytes;
     let read = move || options.into_inner().read(&file, target, max_bytes);
     let Contents { records, notes } = caller.compute(read).await??;
     let mut written = 0;
-    let sent = send_all(&caller, records, &placement, &mut written).await;
+    let sent = send_all(&caller, records, placer, &mut written).await;
     sent.map_err(|error| after(written, error))?;
     let mut result = json!({"written": written});
     if !notes.is_empty() {

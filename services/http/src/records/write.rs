@@ -1,11 +1,13 @@
 //! Writes records. All of a request are encoded and checked before the first one is sent.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
 
 use actix_web::http::StatusCode;
 use actix_web::{HttpResponse, web};
 use ottla_client::{Error, NewRecord, ProduceError, RecordMetadata};
+use ottla_inspect::Reader;
 use ottla_inspect::records::{Destination, Encoder, Placed, Placer, RecordInput, TargetSettings};
 use serde::{Deserialize, Serialize};
 use tokio::sync::OwnedSemaphorePermit;
@@ -30,6 +32,33 @@ pub(super) struct Placement {
     /// `murmur2`, `crc32` or `fnv1a`. By default a key goes where a compacted topic has it already,
     /// and else by `murmur2`.
     partitioner: Option<String>,
+}
+
+impl Placement {
+    /// The placer of a request that holds no permit for a search. It waits for one if it must read.
+    pub(super) async fn placer(&self, caller: &Caller) -> ApiResult<Placer> {
+        let searches = Some(Arc::clone(&caller.state.searches.free));
+        self.placer_with(caller, Reader { searches, ..reader_for(caller).await? })
+    }
+
+    pub(super) fn placer_with(&self, caller: &Caller, reader: Reader) -> ApiResult<Placer> {
+        let mut placer = Placer::new(reader, caller.state.keys.clone());
+        self.partitioner.as_ref().map_or(Ok(()), |name| placer.use_partitioner(name))?;
+        Ok(placer)
+    }
+}
+
+/// The reader of a request that holds a permit for a search.
+pub(crate) async fn reader_for(caller: &Caller) -> ApiResult<Reader> {
+    let limits = Some(Arc::clone(&caller.state.decompression));
+    Ok(Reader { limits, ..Reader::new(caller.admin().await?) })
+}
+
+/// Limits the time of a lookup in a topic. `cure` is what the client can do instead.
+pub(super) async fn in_time<T>(lookup: impl Future<Output = T>, cure: &str) -> ApiResult<T> {
+    tokio::time::timeout(LOOKUP_TIMEOUT, lookup).await.map_err(|_| {
+        ApiError::unavailable(format!("the topic was not read in {LOOKUP_TIMEOUT:?}: {cure}"))
+    })
 }
 
 /// What became of a record.
@@ -75,14 +104,15 @@ pub(super) async fn produce(
     placement: web::Query<Placement>,
     body: RawBody,
 ) -> ApiResult<HttpResponse> {
-    let mut target = Target::find(&caller, &topic, &ignore).await?;
+    let placer = placement.placer(&caller).await?;
+    let mut target = Target::find(&caller, &topic, &ignore, &placer).await?;
     let encode = move || {
         encode_each(body.parse::<NewRecords>()?.records, |input| {
             let record = target.encoder.record(input)?;
             target.admit(record)
         })
     };
-    let sent = send_by_key(&caller, caller.compute(encode).await??, &placement).await?;
+    let sent = send_by_key(&caller, caller.compute(encode).await??, placer).await?;
     let written = sent.iter().filter(|it| it.outcome.is_ok()).count();
     if let Some(Err(error)) = sent.first().map(|it| &it.outcome).filter(|_| written == 0) {
         return Err(error.clone());
@@ -142,7 +172,12 @@ pub(super) struct Target {
 }
 
 impl Target {
-    pub(super) async fn find(caller: &Caller, topic: &str, ignore: &Ignore) -> ApiResult<Self> {
+    pub(super) async fn find(
+        caller: &Caller,
+        topic: &str,
+        ignore: &Ignore,
+        placer: &Placer,
+    ) -> ApiResult<Self> {
         let count = partition_count(caller, topic).await?;
         let settings = match caller.may(Operation::DescribeConfigs, Resource::topic(topic)) {
             true => TargetSettings::find(&caller.admin().await?, topic).await,
@@ -152,7 +187,7 @@ impl Target {
         destination.partition_count = Some(count);
         let mut encoder = encoder_for(caller, topic)?;
         encoder.review.heed(&ignore.names());
-        encoder.review.find_schemas().await?;
+        in_time(encoder.review.find_schemas(placer), "try again").await??;
         Ok(Self { encoder, destination })
     }
 
@@ -201,18 +236,11 @@ pub(crate) async fn send(caller: &Caller, records: Vec<NewRecord>) -> ApiResult<
 async fn send_by_key(
     caller: &Caller,
     records: Vec<NewRecord>,
-    placement: &Placement,
+    mut placer: Placer,
 ) -> ApiResult<Vec<Sent>> {
-    let mut placer = Placer::new(caller.admin().await?);
-    placer.cache = caller.state.key_samples.clone();
-    placement.partitioner.as_ref().map_or(Ok(()), |name| placer.use_partitioner(name))?;
     let reserved = reserve(caller, &records)?;
-    let placed = tokio::time::timeout(LOOKUP_TIMEOUT, placer.place(records)).await.map_err(|_| {
-        ApiError::unavailable(format!(
-            "the keys follow no known partitioner, and were not found in {LOOKUP_TIMEOUT:?}: name \
-             their partitions, or use `ottla produce`"
-        ))
-    });
+    let cure = "to find the keys, try again or use `ottla produce`; or else name a partitioner";
+    let placed = in_time(placer.place(records), cure).await;
     drop(reserved);
     let Placed { records, repeats } = placed??;
     let mut all = Vec::<Sent>::new();
@@ -230,10 +258,10 @@ async fn send_by_key(
 pub(super) async fn send_all(
     caller: &Caller,
     records: Vec<NewRecord>,
-    placement: &Placement,
+    placer: Placer,
     written: &mut usize,
 ) -> ApiResult<()> {
-    let (sent, first) = (send_by_key(caller, records, placement).await?, *written + 1);
+    let (sent, first) = (send_by_key(caller, records, placer).await?, *written + 1);
     *written += sent.iter().filter(|it| it.outcome.is_ok()).count();
     let mut numbered = sent.into_iter().zip(first..);
     numbered.try_for_each(|(it, n)| it.outcome.map(drop).map_err(|it| it.at(format!("record {n}"))))

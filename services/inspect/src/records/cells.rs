@@ -7,11 +7,17 @@ use std::sync::LazyLock;
 
 use jiff::civil::Time;
 use jiff::fmt::strtime::BrokenDownTime;
-use ottla_schema::FieldKind;
+use ottla_schema::{FieldKind, iso_timestamp};
 use regex::Regex;
 use serde::de::IgnoredAny;
 
-use super::error::{Result, invalid};
+use super::error::{Error, Result, invalid};
+use super::writer_schema::TIME;
+
+/// The year 2070 begins on this day. Spreadsheets count from 1900, and give 2000 this number.
+const FIRST_UNLIKELY_DAY: i64 = 36_525;
+/// A smaller number is no recent time in any unit, but it may be a serial date or 20270131.
+const MIN_LIKELY_TIME: i64 = 100_000_000;
 
 /// A number with a decimal comma, whose thousands may be separated.
 static WITH_COMMA: LazyLock<Regex> = LazyLock::new(|| {
@@ -48,7 +54,13 @@ impl CellFormat {
     pub(super) fn standard<'a>(&self, cell: &'a str, kind: FieldKind) -> Result<Cow<'a, str>> {
         let cell = cell.trim();
         if kind >= FieldKind::Date {
-            return Ok(self.iso(cell, kind).map_or(cell.into(), Cow::Owned));
+            return match (self.iso(cell, kind), &self.date) {
+                (Some(iso), _) => Ok(iso.into()),
+                (None, Some(format)) if !cell.is_empty() && !is_iso(cell) => Err(invalid(format!(
+                    "{cell:.40} does not match the --date-format (date_format) {format:.40}"
+                ))),
+                (None, _) => Ok(cell.into()),
+            };
         }
         if !self.has_decimal_comma {
             return Ok(cell.into());
@@ -87,11 +99,37 @@ impl CellFormat {
                 format!("if {cell:.40} has a decimal comma, add --decimal-comma (decimal_comma)")
             });
         }
-        let is_standard = cell.find('-') == Some(4) || cell.parse::<f64>().is_ok();
-        (!cell.is_empty() && !is_standard && self.iso(cell, kind).is_none()).then(|| {
+        let is_standard = is_iso(cell) || cell.parse::<f64>().is_ok();
+        (!cell.is_empty() && !is_standard && self.date.is_none()).then(|| {
             format!("for the date {cell:.40}, give a --date-format (date_format) such as %d.%m.%Y")
         })
     }
+}
+
+/// Whether `cell` begins like a date of ISO 8601, which has one meaning beside any format.
+fn is_iso(cell: &str) -> bool {
+    cell.find('-') == Some(4)
+}
+
+/// Refuses a number for a date or a time that a spreadsheet has probably counted in its own way.
+pub(super) fn check_time(cell: &str, kind: FieldKind) -> Result<()> {
+    let number = (kind >= FieldKind::Date).then(|| whole(cell).parse::<i64>().ok());
+    let meaning = match number.flatten() {
+        Some(days @ FIRST_UNLIKELY_DAY..) if kind == FieldKind::Date => {
+            let time = iso_timestamp(days.saturating_mul(86_400_000));
+            // The end of a distant year often stands for "never". The schema refuses later years.
+            let day = time.as_ref().and_then(|it| it.split('T').next());
+            day.filter(|it| !it.ends_with("-12-31")).map(str::to_owned)
+        }
+        Some(1..MIN_LIKELY_TIME) if kind != FieldKind::Date => Some("January 1970".to_owned()),
+        _ => None,
+    };
+    let Some(meaning) = meaning else { return Ok(()) };
+    let why = format!(
+        "{cell:.40} would mean {meaning}, because the schema counts from 1970: save the column as \
+         dates such as 2027-01-31, or give a --date-format (date_format)"
+    );
+    Err(Error::obstacle(TIME, why))
 }
 
 /// The cell as JSON, if it is that. Any other goes to the schema as a string, such as a date.

@@ -81,7 +81,7 @@ struct Formatted {
     text: String,
     schema_id: Option<i32>,
     subject: Option<String>,
-    /// The name of a Protobuf message; by default, the first.
+    /// The name of a Protobuf message; by default the topic's, or with `schema_id` the first.
     message: Option<String>,
     /// The exact bytes, which are written unless the text has been edited.
     base64: Option<String>,
@@ -268,12 +268,22 @@ impl Encoder {
         }
         let json = json.get();
         if json.starts_with('"') {
-            return Ok(parse::<String>(json)?.into());
+            return Ok(self.string(parse::<String>(json)?.into(), part, headers));
         }
         if !json.starts_with('{') || serde_json::from_str::<HasFormatAndText>(json).is_err() {
             return Ok(json.to_owned().into());
         }
-        self.formatted(Formatted::parse(json)?, part, headers)
+        let data = Formatted::parse(json)?;
+        let is_string = data.format == DataFormat::Text;
+        let bytes = self.formatted(data, part, headers)?;
+        Ok(if is_string { self.string(bytes, part, headers) } else { bytes })
+    }
+
+    /// What was sent as a string stays one if the topic's schema takes that. It gets quotes then,
+    /// because [`Self::conform`] reads JSON.
+    fn string(&self, text: Bytes, part: Part, headers: &[Header]) -> Bytes {
+        let schema = self.review.writer(part).filter(|_| framed(&text, part, headers).is_none());
+        schema.and_then(|it| it.quoted(&text)).map_or(text, Bytes::from)
     }
 
     fn formatted(
@@ -300,12 +310,19 @@ impl Encoder {
         let Formatted { text, schema_id, subject, message, .. } = data;
         let own = self.review.writer(part).cloned();
         let own = own.map(|it| WriterSchema { message: message.clone().or(it.message), ..it });
+        let subject = subject.filter(|it| *it != part.subject(&self.topic));
         let choice = match (schema_id, subject, &own) {
             (Some(id), ..) if self.review.vouch(part, id.into())? => SchemaChoice::Id(id),
             (None, Some(subject), _) => SchemaChoice::Version(subject, None),
             (.., Some(own)) if is_copy => return self.impose(own, part, text.as_bytes()),
-            (.., Some(own)) => return self.encode(own, part, text.as_bytes()),
-            (.., None) => SchemaChoice::Version(part.subject(&self.topic), None),
+            (.., Some(own)) => {
+                let bytes = self.review.encode(own, part, text.as_bytes())?;
+                return self.within_limit(|| Ok(bytes));
+            }
+            (.., None) => {
+                self.review.check_framing(part)?;
+                SchemaChoice::Version(part.subject(&self.topic), None)
+            }
         };
         let (id, schema) = self.schema(choice)?;
         self.review.vouch(part, id.into())?;

@@ -38,7 +38,7 @@ impl Error {
         Self { message: format!("{place}: {}", self.message), ..self }
     }
 
-    pub(super) fn is_server_error(&self) -> bool {
+    pub(crate) fn is_server_error(&self) -> bool {
         matches!(self.code, 500..600 | 50_000..60_000)
     }
 }

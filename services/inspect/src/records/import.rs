@@ -309,7 +309,8 @@ impl Import {
             None => Ok(cell.into_owned().into()),
         });
         let key = key.transpose()?;
-        let value = encoder.text(Part::Value, columns.object(row)?).map_err(|mut error| {
+        let object = columns.object(row, encoder.review.heeds_time)?;
+        let value = encoder.text(Part::Value, object).map_err(|mut error| {
             error.message.extend(columns.advice(row).map(|advice| format!("; {advice}")));
             error
         });

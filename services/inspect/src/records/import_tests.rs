@@ -255,6 +255,57 @@ async fn a_time_in_another_unit_is_an_obstacle() {
 }
 
 #[tokio::test]
+async fn a_number_in_a_column_of_times_is_not_taken_for_1970() {
+    let avro = r#"{"type": "record", "name": "R", "fields": [
+        {"name": "on", "type": {"type": "int", "logicalType": "date"}},
+        {"name": "at", "type": {"type": "long", "logicalType": "timestamp-millis"}}]}"#;
+    let load = |format: Option<&str>, row: &str| {
+        let cells = CellFormat { date: format.map(str::to_owned), ..CellFormat::default() };
+        typed(&Import { cells, ..csv() }, Format::Avro, avro, &format!("on,at\n{row}"))
+    };
+    for row in ["1.2.2026,46387", "1.2.2026,20260201", "24000,1.2.2026", "1/2/26,1.2.2026"] {
+        let error = load(Some("%d.%m.%Y"), row).unwrap_err().message;
+        assert!(error.contains("does not match") && !error.contains("give a"), "{error}");
+    }
+    for row in ["2026-02-01,46387", "2026-02-01,20260201"] {
+        assert!(load(None, row).unwrap_err().to_string().ends_with("[time]"), "{row}");
+    }
+    let expected = load(None, "20485,1769904000000").unwrap();
+    assert_eq!(load(Some("%Y%m%d"), "20260201,2026-02-01T00:00:00Z").unwrap(), expected);
+    let values = Import { format: InputFormat::Values, ..Import::default() };
+    let late = r#"{"on":38351,"at":0}"#;
+    assert_eq!(typed(&values, Format::Avro, avro, late).unwrap(), [format!("={late}")]);
+}
+
+#[tokio::test]
+async fn a_string_stays_one_if_the_schema_takes_it() {
+    let load = |format, schema, value: &serde_json::Value| {
+        typed(&Import::default(), format, schema, &json!({"value": value}).to_string()).unwrap()
+    };
+    for text in ["123", "null", "hi", "\"hi\"", "[INFO] up", ""] {
+        for value in [json!(text), json!({"format": "text", "text": text})] {
+            let found = load(Format::Avro, r#"["null", "string", "long"]"#, &value);
+            assert_eq!(found, [format!("={}", json!(text))]);
+        }
+    }
+    assert_eq!(load(Format::Avro, r#"["null", "string", "long"]"#, &json!(123)), ["=123"]);
+    let avro = r#"{"type": "map", "values": "int"}"#;
+    for (format, schema) in [(Format::Avro, avro), (Format::Json, r#"{"properties": {"a": {}}}"#)] {
+        assert_eq!(load(format, schema, &json!(r#"{"a":1}"#)), [r#"={"a":1}"#]);
+    }
+}
+
+#[tokio::test]
+async fn a_value_that_fits_several_messages_needs_the_name_of_one() {
+    let schema = r#"syntax = "proto3"; message A { int32 id = 1; int32 a = 2; }
+        message B { int32 id = 1; }"#;
+    let values = Import { format: InputFormat::Values, ..Import::default() };
+    let error = typed(&values, Format::Protobuf, schema, r#"{"id":1}"#).unwrap_err().message;
+    assert!(error.contains("(A, B)") && error.contains("latest#NAME"), "{error}");
+    assert!(typed(&values, Format::Protobuf, schema, "{\"a\":1}\n{\"id\":1}").is_ok());
+}
+
+#[tokio::test]
 async fn a_european_table_fits_a_schema_with_two_options() {
     let avro = r#"{"type": "record", "name": "R", "fields": [{"name": "id", "type": "int"},
         {"name": "netPrice", "type": "double"}, {"name": "note", "type": "string"},

@@ -11,9 +11,9 @@
 //! | `flat_table` | records as a table with a column for each field |
 //! | `json_array` | the items of an array |
 //! | `import` | the records of a file in any of these formats |
-//! | `writer_schema`, `review` | a topic's schemas, and the records that are known to be wrong |
+//! | `writer_schema`, `review`, `forms` | a topic's schemas, and records known to be wrong |
 //! | `destination`, `retention` | the records that their topic would refuse, or delete at once |
-//! | `placement`, `key_index` | the partition in which a key already lies |
+//! | `placement`, `key_index`, `key_cache` | the partition in which a key already lies |
 
 mod cells;
 mod contains;
@@ -24,11 +24,13 @@ mod error;
 mod expression;
 mod filter;
 mod flat_table;
+mod forms;
 mod formulas;
 mod header_row;
 mod import;
 mod json_array;
 mod json_line;
+mod key_cache;
 mod key_index;
 mod latest;
 mod object_table;
@@ -54,9 +56,10 @@ pub use filter::{Criteria, Filter};
 pub use flat_table::{FlatRows, FlatTable};
 pub use import::{Import, InputFormat, max_line_bytes, too_long};
 pub use json_line::{is_printed_record, write_json_line};
+pub use key_cache::KeyCache;
 pub use latest::LatestOffsets;
 pub use period::{EarlyStop, Period};
-pub use placement::{Placed, Placer, SampleCache};
+pub use placement::{Placed, Placer};
 pub use record_table::{COLUMNS, write_csv};
 pub use retention::{RETENTION, TargetSettings};
 pub use review::{Review, SCHEMA};

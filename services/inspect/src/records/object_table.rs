@@ -8,7 +8,7 @@ use std::borrow::Cow;
 use ottla_schema::{FieldKind, FieldType};
 use serde_json::json;
 
-use super::cells::{CellFormat, literal, whole};
+use super::cells::{CellFormat, check_time, literal, whole};
 use super::error::{Result, invalid};
 use super::header_row::normalized;
 use super::import::Import;
@@ -89,7 +89,7 @@ impl ObjectColumns {
         cells.find_map(|(cell, field)| self.format.advice(cell, field.declared.kind))
     }
 
-    pub(super) fn object(&mut self, row: &Row) -> Result<&[u8]> {
+    pub(super) fn object(&mut self, row: &Row, heeds_time: bool) -> Result<&[u8]> {
         self.json.clear();
         self.json.push(b'{');
         for (position, field) in self.fields.iter().enumerate() {
@@ -98,6 +98,9 @@ impl ObjectColumns {
                 FieldKind::Text => row.cell(position).into(),
                 _ => self.format.standard(row.cell(position), kind)?,
             };
+            if heeds_time {
+                check_time(&cell, kind)?;
+            }
             let literal = match kind {
                 _ if cell.is_empty() && !field.is_named => continue,
                 _ if cell.is_empty() && is_nullable => Some("null"),

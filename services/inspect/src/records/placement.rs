@@ -3,7 +3,8 @@
 //! Compaction works within a partition, and clients differ in how they hash a key. So a record for
 //! a compacted topic follows the partitioner that a sample of the topic shows. If that is unclear,
 //! its key is looked up, and it goes to every partition that has a value for it, so that none stays
-//! behind. Anything else is left to the producer, which uses murmur2.
+//! behind. A tombstone is always looked up, because a sample can miss another client's keys.
+//! Anything else is left to the producer, which uses murmur2.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -12,20 +13,20 @@ use std::time::Duration;
 use kafka_protocol::messages::MetadataRequest;
 use kafka_protocol::messages::metadata_request::MetadataRequestTopic;
 use kafka_protocol::messages::metadata_response::MetadataResponseTopic;
-use ottla_client::machine::partition_for_key;
-use ottla_client::{Admin, NewRecord, Route};
+use ottla_client::{NewRecord, Route};
 use ottla_streams_core::partitioners::{Partitioner, Recognition, crc32, fnv1a, key_hash};
 use ottla_wire::base::{TopicId, TopicPartition};
 use ottla_wire::codec::text;
-use parking_lot::Mutex;
-use tokio::time::Instant;
+use tokio::time::{Instant, sleep};
 
-use super::key_index::{KeyIndex, sample};
+use super::key_cache::{KeyCache, MAX_AGE, SharedIndex};
+use super::key_index::{Sample, Search};
 use super::retention::TargetSettings;
-use crate::Error;
+use crate::{Error, Reader};
 
-/// How long a sample, and what is known of its topic, stays valid.
-const MAX_AGE: Duration = Duration::from_secs(60);
+/// How long a topic that is being created may take to show its partitions.
+const CREATION_TIMEOUT: Duration = Duration::from_secs(10);
+const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 /// The most records that one call adds for keys in several partitions.
 const MAX_REPEATS: usize = 200_000;
 /// The version of Metadata that first tells a client its rights, and the bits of two of those.
@@ -33,25 +34,13 @@ const WITH_RIGHTS: i16 = 8;
 const READ: i32 = 1 << 3;
 const DESCRIBE_CONFIGS: i32 = 1 << 10;
 
-/// The conclusive samples that several placers share.
-#[derive(Clone, Default)]
-pub struct SampleCache(Arc<Mutex<BTreeMap<TopicId, Sample>>>);
-
-#[derive(Clone, Copy)]
-struct Sample {
-    keys: Recognition,
-    partitions: i32,
-    taken_at: Instant,
-}
-
 /// Chooses partitions for the records of one command or request.
 pub struct Placer {
-    admin: Admin,
+    reader: Reader,
+    cache: KeyCache,
     named: Option<Named>,
-    /// Saves the sample of a topic that an earlier request has written to.
-    pub cache: SampleCache,
-    /// How many keys a lookup keeps for later records, at about 40 bytes each.
-    pub max_keys: usize,
+    /// Whether the producer would create a missing topic. A named partitioner needs that earlier.
+    pub creates_topics: bool,
     topics: BTreeMap<String, Layout>,
 }
 
@@ -78,26 +67,33 @@ struct Layout {
     partitions: i32,
     described_at: Instant,
     rule: Rule,
+    /// `None` until the first lookup.
+    index: Option<SharedIndex>,
+    /// The partitions of the keys that were last looked up, by their hashes.
+    found: BTreeMap<u64, Vec<i32>>,
 }
 
 enum Rule {
     Producer,
-    Follow(Partitioner),
-    /// The sample is not conclusive.
-    LookUp {
+    Named(Partitioner),
+    Sampled {
         keys: Recognition,
-        index: KeyIndex,
         /// False if the caller may not know. Then only a tombstone is worth reading the topic.
         is_compacted: bool,
     },
 }
 
+/// The sample of a topic, for the review of its records.
+pub(super) struct Sampled {
+    pub(super) sample: Arc<Sample>,
+    pub(super) may_be_compacted: bool,
+}
+
 impl Placer {
-    /// A placer that reads with the rights of `admin`.
+    /// A placer that reads with the rights of `reader`, unless `cache` saves it that.
     #[must_use]
-    pub fn new(admin: Admin) -> Self {
-        let (cache, topics) = Default::default();
-        Self { admin, named: None, cache, max_keys: 0, topics }
+    pub fn new(reader: Reader, cache: KeyCache) -> Self {
+        Self { reader, cache, named: None, creates_topics: false, topics: BTreeMap::new() }
     }
 
     /// Uses a partitioner in any topic, by our name for it or by librdkafka's.
@@ -166,115 +162,145 @@ impl Placer {
         }
         let Some(layout) = self.topics.get_mut(topic) else { return Ok(()) };
         let wanted = records.iter().filter(|it| layout.needs_lookup(it));
-        let wanted: BTreeSet<_> = wanted.filter_map(|it| it.key.as_deref().map(key_hash)).collect();
-        match &mut layout.rule {
-            Rule::LookUp { keys, index, .. } if !wanted.is_empty() => {
-                let all = (0..layout.partitions).map(|it| TopicPartition::new(topic, it));
-                index.update(&self.admin, &Vec::from_iter(all), &wanted, self.max_keys, keys).await
-            }
-            _ => Ok(()),
+        let wanted: BTreeMap<_, _> =
+            wanted.filter_map(|it| it.key.as_deref()).map(|it| (key_hash(it), it)).collect();
+        let Rule::Sampled { keys, .. } = &mut layout.rule else { return Ok(()) };
+        if wanted.is_empty() {
+            return Ok(());
         }
+        let search = Search {
+            topic,
+            partitions: layout.partitions,
+            wanted,
+            home: keys.partitioner().filter(|_| keys.is_conclusive()),
+            max_entries: self.cache.max_keys,
+            has_written: layout.index.is_some(),
+        };
+        let mut index =
+            layout.index.get_or_insert_with(|| self.cache.index(layout.id)).lock().await;
+        layout.found = index.search(&self.reader, &search).await?;
+        if !keys.is_conclusive() {
+            *keys = index.keys;
+        }
+        drop(index);
+        self.cache.trim();
+        Ok(())
     }
 
     /// Returns `None` if the topic is missing or denied. The producer creates it, or says why not.
     async fn describe(&self, topic: &str, old: Option<Layout>) -> Result<Option<Layout>, Error> {
+        let creates = self.creates_topics && self.named.is_some();
+        let started = Instant::now();
+        let found = loop {
+            match self.metadata(topic, creates).await? {
+                Some(found) => break found,
+                None if creates && started.elapsed() < CREATION_TIMEOUT => {
+                    sleep(RETRY_INTERVAL).await;
+                }
+                None if self.named.is_none() => return Ok(None),
+                None => {
+                    let why = "create it, so that keys can be hashed";
+                    return Err(Error::NotFound(format!("there is no topic {topic}: {why}")));
+                }
+            }
+        };
+        let (id, partitions) = (found.topic_id, found.partitions.len() as i32);
+        let rule = match self.named {
+            Some(Named::Other(partitioner)) => Rule::Named(partitioner),
+            _ if partitions == 1 || !may(&found, READ) => Rule::Producer,
+            _ => match self.is_compacted(topic, &found).await {
+                Some(false) => Rule::Producer,
+                known => {
+                    let keys = self.sample(topic, &found).await?.keys;
+                    Rule::Sampled { keys, is_compacted: known.is_some() }
+                }
+            },
+        };
+        let index = old.filter(|it| it.id == id).and_then(|it| it.index);
+        let described_at = Instant::now();
+        Ok(Some(Layout { id, partitions, described_at, rule, index, found: BTreeMap::new() }))
+    }
+
+    /// Samples a topic if the caller may read it, and if it may be compacted or `takes_any`.
+    pub(super) async fn sampled(
+        &self,
+        topic: &str,
+        takes_any: bool,
+    ) -> Result<Option<Sampled>, Error> {
+        let found = self.metadata(topic, false).await?;
+        let Some(found) = found.filter(|it| may(it, READ)) else { return Ok(None) };
+        let may_be_compacted = self.is_compacted(topic, &found).await != Some(false);
+        if !may_be_compacted && !takes_any {
+            return Ok(None);
+        }
+        Ok(Some(Sampled { sample: self.sample(topic, &found).await?, may_be_compacted }))
+    }
+
+    async fn metadata(
+        &self,
+        topic: &str,
+        creates: bool,
+    ) -> Result<Option<MetadataResponseTopic>, Error> {
         let asked = vec![MetadataRequestTopic::default().with_name(Some(text(topic).into()))];
         let request = MetadataRequest::default().with_topics(Some(asked));
-        let request = request.with_allow_auto_topic_creation(false);
+        let request = request.with_allow_auto_topic_creation(creates);
         let build = move |version| {
             request.clone().with_include_topic_authorized_operations(version >= WITH_RIGHTS)
         };
-        let found = self.admin.request_with(Route::Any, i16::MAX, build, |_| 0).await?.topics.pop();
-        let Some(found) = found.filter(|it| !it.partitions.is_empty()) else {
-            let why = format!("there is no topic {topic}: create it, so that keys can be hashed");
-            return if self.named.is_some() { Err(Error::NotFound(why)) } else { Ok(None) };
-        };
-        let (id, partitions) = (found.topic_id, found.partitions.len() as i32);
-        let old = old.filter(|it| it.id == id && it.partitions == partitions);
-        let rule = match (self.named, old.map(|it| it.rule)) {
-            (Some(Named::Other(partitioner)), _) => Rule::Follow(partitioner),
-            // An index follows its topic, and is costly to build again.
-            (_, Some(rule @ Rule::LookUp { is_compacted: true, .. })) => rule,
-            _ => self.rule(topic, &found, partitions).await?,
-        };
-        Ok(Some(Layout { id, partitions, described_at: Instant::now(), rule }))
+        let mut found = self.reader.admin.request_with(Route::Any, i16::MAX, build, |_| 0).await?;
+        Ok(found.topics.pop().filter(|it| !it.partitions.is_empty()))
     }
 
-    async fn rule(
-        &self,
-        topic: &str,
-        found: &MetadataResponseTopic,
-        partitions: i32,
-    ) -> Result<Rule, Error> {
-        // Trying without the right would log a denial. A negative number means "not told".
-        let rights = found.topic_authorized_operations;
-        let may = |operation| rights < 0 || rights & operation != 0;
-        if partitions == 1 || !may(READ) {
-            return Ok(Rule::Producer);
-        }
-        let is_compacted = match may(DESCRIBE_CONFIGS) {
-            true => TargetSettings::find(&self.admin, topic).await.is_compacted(),
+    /// Returns `None` if the caller may not know.
+    async fn is_compacted(&self, topic: &str, found: &MetadataResponseTopic) -> Option<bool> {
+        match may(found, DESCRIBE_CONFIGS) {
+            true => TargetSettings::find(&self.reader.admin, topic).await.is_compacted(),
             false => None,
-        };
-        if is_compacted == Some(false) {
-            return Ok(Rule::Producer);
         }
-        let keys = self.sampled(topic, found, partitions).await?;
-        let is_compacted = is_compacted.is_some();
-        Ok(match keys.partitioner().filter(|_| keys.is_conclusive()) {
-            Some(partitioner) => Rule::Follow(partitioner),
-            None => Rule::LookUp { keys, index: KeyIndex::default(), is_compacted },
-        })
     }
 
-    async fn sampled(
+    async fn sample(
         &self,
         topic: &str,
         found: &MetadataResponseTopic,
-        partitions: i32,
-    ) -> Result<Recognition, Error> {
-        let is_fresh = |sample: &Sample| sample.taken_at.elapsed() <= MAX_AGE;
-        let cached = self.cache.0.lock().get(&found.topic_id).copied();
-        if let Some(sample) = cached.filter(|it| is_fresh(it) && it.partitions == partitions) {
-            return Ok(sample.keys);
+    ) -> Result<Arc<Sample>, Error> {
+        let partitions = found.partitions.len() as i32;
+        if let Some(sample) = self.cache.sample(found.topic_id, partitions) {
+            return Ok(sample);
         }
         let online = found.partitions.iter().filter(|it| it.leader_id.0 >= 0);
         let online: Vec<_> =
             online.map(|it| TopicPartition::new(topic, it.partition_index)).collect();
-        let keys = Recognition::new(partitions, partition_for_key);
-        let keys = sample(&self.admin, &online, keys).await?;
-        // Old brokers give their topics no ids.
-        if keys.is_conclusive() && !found.topic_id.is_nil() {
-            let mut cache = self.cache.0.lock();
-            cache.retain(|_, sample| is_fresh(sample));
-            cache.insert(found.topic_id, Sample { keys, partitions, taken_at: Instant::now() });
-        }
-        Ok(keys)
+        let sample = Arc::new(Sample::take(&self.reader, &online, partitions).await?);
+        self.cache.keep(found.topic_id, &sample);
+        Ok(sample)
     }
+}
+
+/// Trying without the right would log a denial. A negative number means "not told".
+fn may(topic: &MetadataResponseTopic, operation: i32) -> bool {
+    let rights = topic.topic_authorized_operations;
+    rights < 0 || rights & operation != 0
 }
 
 impl Layout {
     fn needs_lookup(&self, record: &NewRecord) -> bool {
-        matches!(&self.rule, Rule::LookUp { keys, is_compacted, .. }
-            if !keys.is_conclusive() && (*is_compacted || record.value.is_none()))
+        matches!(&self.rule, Rule::Sampled { keys, is_compacted }
+            if record.value.is_none() || *is_compacted && !keys.is_conclusive())
     }
 
     /// The partitions in which the lookup has found the key of `record`.
     fn looked_up(&self, record: &NewRecord) -> Vec<i32> {
-        match (&self.rule, &record.key) {
-            (Rule::LookUp { index, .. }, Some(key)) if self.needs_lookup(record) => {
-                index.partitions_of(key)
-            }
-            _ => Vec::new(),
-        }
+        let key = record.key.as_deref().filter(|_| self.needs_lookup(record));
+        key.and_then(|it| self.found.get(&key_hash(it))).cloned().unwrap_or_default()
     }
 
     /// The partition for `key` by the topic's partitioner, if it has one.
     fn hashed(&self, key: &[u8]) -> Option<i32> {
         let partitioner = match &self.rule {
             Rule::Producer => None,
-            Rule::Follow(partitioner) => Some(*partitioner),
-            Rule::LookUp { keys, .. } => keys.partitioner(),
+            Rule::Named(partitioner) => Some(*partitioner),
+            Rule::Sampled { keys, .. } => keys.partitioner(),
         };
         partitioner.map(|place| place(key, self.partitions))
     }

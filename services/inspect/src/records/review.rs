@@ -3,9 +3,13 @@
 //! A topic has a schema if the subject `TOPIC-value` or `TOPIC-key` exists. Text is then encoded
 //! with its latest version, and bytes must name one of its versions. In other topics, a load checks
 //! the ids that its records bring along, because those may come from another registry.
+//!
+//! The records that a topic has decide two things: the Protobuf message, and in a compacted topic
+//! the schema id of the keys, which is part of the bytes that make two keys equal.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
+use std::sync::Arc;
 use std::time::Duration;
 
 use ottla_registry::{Framed, Part, Registry, RegistryError, SchemaId, api};
@@ -13,6 +17,8 @@ use ottla_schema::iso_timestamp;
 use tokio::runtime::Handle;
 
 use super::error::{Error, Result, invalid};
+use super::forms::{Framing, Meaning};
+use super::placement::{Placer, Sampled};
 use super::writer_schema::{TIME, WriterSchema};
 
 /// The name of the obstacle that readers would fail at a record, or see other fields.
@@ -30,14 +36,56 @@ const SECONDS: Range<i64> = 100_000_000..10_000_000_000;
 /// What applies to the keys or to the values.
 #[derive(Default)]
 pub(super) struct Rules {
-    /// The schema that the user has chosen, or else the topic's latest.
+    /// The schema that the user has chosen, or else the topic's.
     writer: Option<WriterSchema>,
+    /// The Protobuf messages that the topic's records have.
+    messages: Vec<String>,
+    /// Why the topic's schema cannot give keys like those that the topic has.
+    refusal: Option<&'static str>,
     is_chosen: bool,
     has_encoded: bool,
     /// The ids that need no further check.
     checked: BTreeSet<SchemaId>,
     /// Whether there was binary data without an id, so that other data may only seem to have one.
     has_binary: bool,
+}
+
+impl Rules {
+    fn is_protobuf(&self) -> bool {
+        self.writer.as_ref().is_some_and(WriterSchema::is_protobuf)
+    }
+
+    /// Gives keys the framing that the topic's have.
+    fn follow_framing(&mut self, found: &Meaning) {
+        match Vec::from_iter(&found.schemas)[..] {
+            [] => {}
+            [(Framing::Prefix(SchemaId::Id(id)), Some(schema))] => {
+                let schema = Arc::clone(schema);
+                self.writer = Some(WriterSchema { id: *id, schema, message: None });
+            }
+            [(Framing::Plain, _)] => {
+                self.writer = None;
+                self.refusal = Some("have no schema id: send the key as text");
+            }
+            [_] => self.refusal = Some("name their schema by GUID or in a header: send its bytes"),
+            _ => {
+                self.refusal = Some(
+                    "differ in their schema ids: name the one that this key has, with \
+                     --key-schema (schema_id over HTTP)",
+                );
+            }
+        }
+    }
+
+    /// Gives a writer without a message the topic's, if it has only one.
+    fn follow_messages(&mut self, mut names: Vec<String>) {
+        let Some(writer) = &mut self.writer else { return };
+        names.retain(|it| writer.has_message(it));
+        if let [name] = &names[..] {
+            writer.message.get_or_insert_with(|| name.clone());
+        }
+        self.messages = names;
+    }
 }
 
 /// The checks of one command or request. A new one makes none.
@@ -89,8 +137,8 @@ impl Review {
         self.heeds_time = !ignored.contains(&TIME);
     }
 
-    /// Looks up the topic's schemas, unless that obstacle is ignored.
-    pub async fn find_schemas(&mut self) -> Result<()> {
+    /// Looks up the topic's schemas, and how its records use them, unless that obstacle is ignored.
+    pub async fn find_schemas(&mut self, placer: &Placer) -> Result<()> {
         if !self.heeds_schema {
             return Ok(());
         }
@@ -112,6 +160,30 @@ impl Review {
         };
         let (key, value) = tokio::try_join!(latest(Part::Key), latest(Part::Value))?;
         (self.key.writer, self.value.writer) = (key, value);
+        self.follow_records(placer).await.map_err(|error| {
+            let why = format!("cannot tell which schemas the records of {} have", self.topic);
+            Error::obstacle(SCHEMA, format!("{why}: {error}"))
+        })
+    }
+
+    async fn follow_records(&mut self, placer: &Placer) -> Result<()> {
+        let has_messages = self.key.is_protobuf() || self.value.is_protobuf();
+        if self.key.writer.is_none() && !has_messages {
+            return Ok(());
+        }
+        let sampled = placer.sampled(&self.topic, has_messages).await.map_err(invalid)?;
+        let Some(Sampled { sample, may_be_compacted }) = sampled else { return Ok(()) };
+        if self.key.writer.is_some() {
+            let found = sample.key_forms.meaning(&self.registry).await?;
+            if may_be_compacted {
+                self.key.follow_framing(&found);
+            }
+            self.key.follow_messages(Vec::from_iter(found.messages));
+        }
+        if self.value.is_protobuf() {
+            let found = sample.value_forms.meaning(&self.registry).await?;
+            self.value.follow_messages(Vec::from_iter(found.messages));
+        }
         Ok(())
     }
 
@@ -123,7 +195,10 @@ impl Review {
             let why = format!("the schema {id} is no version of the topic's schema {subject}");
             return Err(Error::obstacle(SCHEMA, why));
         }
-        *self.rules_mut(part) = Rules { writer: Some(schema), is_chosen: true, ..Rules::default() };
+        let rules = self.rules_mut(part);
+        let messages = std::mem::take(&mut rules.messages);
+        *rules = Rules { writer: Some(schema), is_chosen: true, ..Rules::default() };
+        rules.follow_messages(messages);
         Ok(())
     }
 
@@ -192,13 +267,61 @@ impl Review {
     ) -> Result<Vec<u8>> {
         let is_topics = !self.rules(part).is_chosen;
         self.rules_mut(part).has_encoded |= is_topics;
-        schema.encode(text, part, self.heeds_time).map_err(|error| {
+        self.encode(schema, part, text).map_err(|error| {
             if !is_topics || error.is_obstacle() {
                 return error;
             }
             let subject = part.subject(&self.topic);
-            Error::obstacle(SCHEMA, format!("{error}; the topic has the schema {subject}"))
+            let other = if schema.is_protobuf() { "version or #MESSAGE" } else { "version" };
+            let option = schema_option(part);
+            let why = format!(
+                "{error}. Make it fit the topic's schema {subject} (id {}), or name another \
+                 {other} with {option}. Without the schema, it would be stored as text among \
+                 encoded records",
+                schema.id
+            );
+            Error::obstacle(SCHEMA, why)
         })
+    }
+
+    /// Fails if a key with the topic's schema would differ from the same key in the topic.
+    pub(super) fn check_framing(&self, part: Part) -> Result<()> {
+        let Some(refusal) = self.rules(part).refusal else { return Ok(()) };
+        let why = format!(
+            "this key might not replace its old value, because the keys of {} {refusal}",
+            self.topic
+        );
+        Err(Error::obstacle(SCHEMA, why))
+    }
+
+    /// Encodes `text` with the schema of [`Self::writer`], unless its form is in doubt.
+    pub(super) fn encode(
+        &mut self,
+        schema: &WriterSchema,
+        part: Part,
+        text: &[u8],
+    ) -> Result<Vec<u8>> {
+        self.check_framing(part)?;
+        if !self.heeds_schema || schema.message.is_some() || !schema.is_protobuf() {
+            return schema.encode(text, part, self.heeds_time);
+        }
+        let mut names = self.rules(part).messages.clone();
+        let mut doubt = "the topic has records of";
+        if names.is_empty() {
+            let bytes = schema.encode(text, part, self.heeds_time)?;
+            (names, doubt) = (schema.messages_for(text, part), "it fits");
+            if names.len() <= 1 {
+                self.rules_mut(part).follow_messages(names);
+                return Ok(bytes);
+            }
+        }
+        let why = format!(
+            "{doubt} several Protobuf messages ({:.200}): name one with {} 'latest#NAME' (message \
+             over HTTP)",
+            names.join(", "),
+            schema_option(part)
+        );
+        Err(Error::obstacle(SCHEMA, why))
     }
 
     /// Whether the topic takes `id`, whose meaning is not in doubt. It needs no check then.
@@ -327,6 +450,10 @@ impl Review {
             Err(_) => Err(Error::new(503, "the schema registry does not respond")),
         }
     }
+}
+
+fn schema_option(part: Part) -> &'static str {
+    if part == Part::Key { "--key-schema" } else { "--schema" }
 }
 
 /// The refusal of a schema id, of which `finding` says what is wrong.

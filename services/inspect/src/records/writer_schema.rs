@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use ottla_schema::{FieldType, JsonStyle, Part, Schema};
+use ottla_schema::{FieldType, Format, JsonStyle, Part, Schema};
 use serde::de::IgnoredAny;
 use serde_json::json;
 
@@ -30,7 +30,6 @@ impl WriterSchema {
             str::from_utf8(text).map_err(|it| invalid(format!("the {part} is not JSON: {it}")))?;
         let message = self.message.as_deref();
         let encode = |json: &str| self.schema.encode_text(self.id, json, JsonStyle::Plain, message);
-        let is_nested = |json: &str| json.trim_start().starts_with(['{', '[']);
         self.schema.encode_new(self.id, text, message).or_else(|error| {
             match encode(text) {
                 Ok(_) if heeds_time => {
@@ -56,6 +55,35 @@ impl WriterSchema {
         })
     }
 
+    /// `text` as a JSON string, if the schema takes that.
+    pub(super) fn quoted(&self, text: &[u8]) -> Option<String> {
+        let json = json!(str::from_utf8(text).ok()?).to_string();
+        self.schema.encode_text(self.id, &json, JsonStyle::Plain, self.message.as_deref()).ok()?;
+        // A JSON Schema that only lists properties takes any string, which its readers do not.
+        let wants_object = self.schema.format() == Format::Json && is_nested(&self.schema.sample());
+        (!wants_object).then_some(json)
+    }
+
+    pub(super) fn is_protobuf(&self) -> bool {
+        self.schema.format() == Format::Protobuf
+    }
+
+    pub(super) fn has_message(&self, full_name: &str) -> bool {
+        let first = self.schema.protobuf_type();
+        first.is_ok_and(|it| it.parent_pool().get_message_by_name(full_name).is_some())
+    }
+
+    /// The top-level Protobuf messages that `text` fits.
+    pub(super) fn messages_for(&self, text: &[u8], part: Part) -> Vec<String> {
+        let Ok(file) = self.schema.protobuf_type().map(|it| it.parent_file()) else {
+            return Vec::new();
+        };
+        let fits = |name: &String| {
+            Self { message: Some(name.clone()), ..self.clone() }.encode(text, part, false).is_ok()
+        };
+        file.messages().map(|it| it.full_name().to_owned()).filter(fits).collect()
+    }
+
     pub(super) fn field_type(&self, name: &str) -> Option<FieldType> {
         self.schema.field_type(name, self.message.as_deref())
     }
@@ -72,4 +100,8 @@ impl WriterSchema {
         names.dedup();
         names.pop().filter(|_| names.is_empty())
     }
+}
+
+fn is_nested(json: &str) -> bool {
+    json.trim_start().starts_with(['{', '['])
 }

@@ -1,4 +1,4 @@
-//! Finds the dead letters whose redrive would overwrite a newer value in a compacted topic.
+//! Finds the records whose redrive or resend would overwrite a newer value in a compacted topic.
 
 use std::collections::BTreeMap;
 
@@ -7,8 +7,8 @@ use ottla_client::admin::{OffsetSpec, ResourceKind};
 use ottla_client::{Admin, ClientError, ErrorCode, IsolationLevel};
 use ottla_wire::base::{Offset, TopicPartition};
 
-use super::{CHUNK_BYTES, letter};
-use crate::{Error, fetch};
+use super::CHUNK_BYTES;
+use crate::{Error, Reader};
 
 /// The bound on the memory for keys. Beyond it, a partition is read again for further letters.
 const MAX_KEY_BYTES: usize = 16 << 20;
@@ -16,7 +16,7 @@ const MAX_KEY_BYTES: usize = 16 << 20;
 const KEY_OVERHEAD: usize = 64;
 
 /// Whether a topic is compacted; `None` if the caller may not know.
-pub(super) async fn is_compacted(admin: &Admin, topic: &str) -> Result<Option<bool>, Error> {
+pub async fn is_compacted(admin: &Admin, topic: &str) -> Result<Option<bool>, Error> {
     let mut all = admin.describe_configs(ResourceKind::Topic, &[topic.to_owned()], false).await?;
     let entries = match all.pop().ok_or(ClientError::NotKnown)? {
         Err(refusal) if refusal.error == ErrorCode::TopicAuthorizationFailed => return Ok(None),
@@ -39,39 +39,39 @@ struct Scan {
 
 /// The latest records of keys. Letters come roughly in order, so one scan serves many.
 #[derive(Default)]
-pub(super) struct LatestRecords {
+pub struct LatestRecords {
     scans: BTreeMap<TopicPartition, Scan>,
     bytes: usize,
 }
 
 impl LatestRecords {
-    /// Whether `key` was written or deleted after its record at `origin`. If the topic has another
+    /// Whether `key` was written or deleted after its record at `offset`. If the topic has another
     /// id by now, any other record of the key counts.
-    pub(super) async fn is_superseded(
+    pub async fn is_superseded(
         &mut self,
-        admin: &Admin,
-        origin: &letter::Origin,
+        reader: &Reader,
+        partition: &TopicPartition,
+        offset: Offset,
         key: &Bytes,
         is_same_topic: bool,
     ) -> Result<bool, Error> {
-        let letter::Origin { partition, offset, .. } = origin;
-        let from = if is_same_topic { *offset } else { Offset::ZERO };
+        let from = if is_same_topic { offset } else { Offset::ZERO };
         let covers = |it: &Scan| it.from <= from && (it.is_complete || it.latest.contains_key(key));
         if !self.scans.get(partition).is_some_and(covers) {
-            let scan = self.scan(admin, partition, from, key).await?;
+            let scan = self.scan(reader, partition, from, key).await?;
             self.scans.insert(partition.clone(), scan);
         }
         let scan = &self.scans[partition];
         Ok(match scan.latest.get(key) {
-            Some(latest) => *latest >= from && latest != offset,
+            Some(latest) => *latest >= from && *latest != offset,
             // Compaction has removed the record, and then the tombstone that replaced it.
-            None => is_same_topic && (scan.log_start..scan.end).contains(offset),
+            None => is_same_topic && (scan.log_start..scan.end).contains(&offset),
         })
     }
 
     async fn scan(
         &mut self,
-        admin: &Admin,
+        reader: &Reader,
         partition: &TopicPartition,
         from: Offset,
         wanted: &Bytes,
@@ -80,6 +80,7 @@ impl LatestRecords {
         if self.bytes >= MAX_KEY_BYTES {
             *self = Self::default();
         }
+        let admin = &reader.admin;
         let bound = async |spec| {
             let found = admin.offsets_with(&[(partition.clone(), spec)].into(), ISOLATION).await?;
             let found = found.into_values().next().transpose()?.flatten();
@@ -90,7 +91,7 @@ impl LatestRecords {
         let mut scan = Scan { from, log_start, end, latest: BTreeMap::new(), is_complete: true };
         let mut next = from.max(log_start);
         while next < end {
-            let read = fetch::read(admin, partition, next, CHUNK_BYTES, ISOLATION).await?;
+            let read = reader.read(partition, next, CHUNK_BYTES, ISOLATION).await?;
             let read = read.ok_or_else(|| {
                 Error::Unavailable(format!("offset {next} of {partition} was deleted meanwhile"))
             })?;

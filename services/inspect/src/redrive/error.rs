@@ -29,7 +29,7 @@ pub enum RedriveError {
     Failed(#[from] Error),
 }
 
-/// What is wrong with the source that a dead letter names.
+/// What is wrong with a dead letter, or with the source that it names.
 #[derive(Debug, thiserror::Error)]
 pub enum Obstacle {
     /// The record or its topic is deleted.
@@ -41,6 +41,9 @@ pub enum Obstacle {
     /// The record would overwrite a newer value, or bring a deleted key back.
     #[error("its key was changed or deleted after offset {1} of the compacted partition {0}")]
     Superseded(TopicPartition, Offset),
+    /// The record does not fit the schema of the topic that the request names.
+    #[error("{0}")]
+    Misfit(String),
 }
 
 impl From<ClientError> for RedriveError {

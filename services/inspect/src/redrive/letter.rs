@@ -3,13 +3,12 @@
 use std::collections::BTreeMap;
 use std::str::FromStr;
 
-use ottla_client::{Admin, ConsumerRecord, IsolationLevel, NewRecord};
+use ottla_client::{ConsumerRecord, IsolationLevel, NewRecord};
 use ottla_metadata::validate_topic_name;
 use ottla_wire::base::{Offset, TopicId, TopicPartition};
 use ottla_wire::record::EXPECTED_OFFSET_HEADER;
 
-use crate::Error;
-use crate::fetch::read;
+use crate::{Error, Reader};
 
 /// The prefix of the headers that a broker adds to a dead letter (KIP-1191).
 const BY_BROKER: &str = "__dlq.errors.";
@@ -75,12 +74,12 @@ impl Originals {
     /// Returns `None` if the record has been deleted.
     pub(super) async fn get(
         &mut self,
-        admin: &Admin,
+        reader: &Reader,
         origin: &Origin,
     ) -> Result<Option<ConsumerRecord>, Error> {
         let key = (origin.partition.clone(), origin.offset);
         if !self.0.contains_key(&key) {
-            let read = read(admin, &key.0, key.1, FETCH_BYTES, IsolationLevel::ReadUncommitted);
+            let read = reader.read(&key.0, key.1, FETCH_BYTES, IsolationLevel::ReadUncommitted);
             let records = read.await?.into_iter().flat_map(|it| it.records);
             self.0 = records.map(|it| ((it.topic_partition(), it.offset), it)).collect();
         }

@@ -14,13 +14,15 @@ mod range;
 mod writer;
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::fmt::Display;
 
-use compacted::{LatestRecords, is_compacted};
+pub use compacted::{LatestRecords, is_compacted};
 pub use error::{Obstacle, RedriveError};
 use kafka_protocol::error::ResponseError as E;
 use letter::{Origin, Originals, restored};
 use ottla_client::admin::{Refusal, TopicDescription};
 use ottla_client::{Admin, ClientError, ConsumerRecord, IsolationLevel, NewRecord, ProducerConfig};
+use ottla_schema::budget::metered;
 use ottla_wire::base::{Offset, TopicName, TopicPartition};
 pub use position::{REDRIVE_POSITION, check_position_deletion};
 pub use range::LetterRange;
@@ -29,9 +31,9 @@ use utoipa::ToSchema;
 use writer::Writer;
 
 use crate::queues::{dead_letter_topic, redrive_group};
-use crate::records::Placer;
+use crate::records::{Encoder, KeyCache, Placer};
 use crate::topics::{describe, existing};
-use crate::{Error, fetch, share_offsets};
+use crate::{Error, Reader, share_offsets};
 
 /// The size of a read, and about that of a transaction.
 const CHUNK_BYTES: i32 = 1 << 20;
@@ -134,8 +136,12 @@ pub struct Redrive<'a> {
     /// Whether each source topic is compacted; `None` if the rights do not allow the check.
     compacted: BTreeMap<TopicName, Option<bool>>,
     latest: LatestRecords,
-    /// Places the records that go to another topic.
-    placer: Placer,
+    /// Reads the records. A server gives it its limits.
+    pub reader: Reader,
+    /// Where the keys of the topic `to` lie. A server shares it between requests.
+    pub cache: KeyCache,
+    /// Holds the records to the schemas of the topic `to`.
+    pub encoder: Option<Encoder>,
     tally: Redriven,
 }
 
@@ -178,7 +184,9 @@ impl<'a> Redrive<'a> {
             originals: Originals::default(),
             compacted: BTreeMap::new(),
             latest: LatestRecords::default(),
-            placer: Placer::new(admin.clone()),
+            reader: Reader::new(admin.clone()),
+            cache: KeyCache::default(),
+            encoder: None,
             tally: Redriven { from, ..Redriven::default() },
         })
     }
@@ -243,7 +251,7 @@ impl<'a> Redrive<'a> {
         from: Offset,
         end: Offset,
     ) -> Result<Offset, RedriveError> {
-        let read = fetch::read(self.admin, at, from, CHUNK_BYTES, IsolationLevel::ReadCommitted);
+        let read = self.reader.read(at, from, CHUNK_BYTES, IsolationLevel::ReadCommitted);
         let deleted = || Error::Unavailable(format!("offset {from} of {at} was deleted meanwhile"));
         let letters = read.await?.ok_or_else(deleted)?;
         // Producers may have changed keys during the last transaction.
@@ -270,7 +278,8 @@ impl<'a> Redrive<'a> {
         let next = stopped_at.unwrap_or(letters.next).min(end);
         self.left -= records.len();
         if let Some(writer) = self.writer.as_mut().filter(|_| next > from) {
-            let records = self.placer.place(records).await?.records;
+            let mut placer = Placer::new(self.reader.clone(), self.cache.clone());
+            let records = placer.place(records).await?.records;
             let written = writer.write(records, at, next).await;
             written.map_err(|why| {
                 writer::failed(&format!("stopped at offset {from} of {at}"), &why)
@@ -311,13 +320,19 @@ impl<'a> Redrive<'a> {
             _ if !self.exists(&origin).await? => Err(gone()),
             _ if !self.allowed.contains(&source.topic) => Err(Obstacle::NotAllowed(source.clone())),
             true => Ok(letter),
-            false => self.originals.get(self.admin, &origin).await?.ok_or_else(gone),
+            false => self.originals.get(&self.reader, &origin).await?.ok_or_else(gone),
         };
+        let topic = to.unwrap_or(&source.topic);
         let record = match record {
             Ok(record) if self.would_overwrite(&origin, &record).await? => {
                 Err(Obstacle::Superseded(source.clone(), origin.offset))
             }
-            other => other,
+            Ok(record) => {
+                let copy = restored(record, topic, to.is_none().then_some(source.partition));
+                // A record that returns to its own topic is no worse than it was.
+                if *topic == *source.topic { Ok(copy) } else { self.conform(copy).await? }
+            }
+            Err(obstacle) => Err(obstacle),
         };
         let record = match record {
             Ok(record) => record,
@@ -327,9 +342,28 @@ impl<'a> Redrive<'a> {
             }
             Err(obstacle) => return Err(RedriveError::Blocked { at, offset, obstacle }),
         };
-        let topic = to.unwrap_or(&source.topic);
         *tally.topics.entry(topic.to_owned()).or_default() += 1;
-        Ok(Some(restored(record, topic, to.is_none().then_some(source.partition))))
+        Ok(Some(record))
+    }
+
+    /// Puts `record` right for the schemas of its new topic.
+    async fn conform(
+        &mut self,
+        mut record: NewRecord,
+    ) -> Result<Result<NewRecord, Obstacle>, Error> {
+        let Some(mut encoder) = self.encoder.take_if(|it| it.review.has_schema()) else {
+            return Ok(Ok(record));
+        };
+        let failed =
+            |why: &dyn Display| Error::Unavailable(format!("cannot check a record: {why}"));
+        let conform = move || (encoder.conform(&mut record, None).map(|()| record), encoder);
+        let done = tokio::task::spawn_blocking(move || metered(conform)).await;
+        let (result, encoder) = done.map_err(|it| failed(&it))?.map_err(|it| failed(&it.0))?;
+        self.encoder = Some(encoder);
+        match result {
+            Err(error) if error.is_server_error() => Err(failed(&error)),
+            result => Ok(result.map_err(|error| Obstacle::Misfit(error.message))),
+        }
     }
 
     /// Whether `record` would replace a later change of its key, without that being requested.
@@ -353,7 +387,8 @@ impl<'a> Redrive<'a> {
         }
         let id = self.sources[topic].as_ref().map(|it| it.id);
         let is_same = origin.topic_id.is_none() || origin.topic_id == id;
-        match self.latest.is_superseded(self.admin, origin, key, is_same).await {
+        let Origin { partition, offset, .. } = origin;
+        match self.latest.is_superseded(&self.reader, partition, *offset, key, is_same).await {
             Ok(true) if compacted.is_none() => {}
             Err(Error::Refused(Refusal { error: E::TopicAuthorizationFailed, .. })) => {}
             result => return Ok(result?),

@@ -4,14 +4,13 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use ottla_client::{Admin, ClientConfig, ClientError, Compression, ProducerConfig, Strategy};
-use ottla_inspect::records::{Destination, Placer, TargetSettings};
+use ottla_inspect::Reader;
+use ottla_inspect::records::{Destination, KeyCache, Placer, TargetSettings};
 use tokio::time::{Instant, sleep};
 
 use crate::kit::Stop;
 
 const RETRY_INTERVAL: Duration = Duration::from_millis(200);
-/// The keys that a lookup keeps. With more, the topic is read again for further records.
-const MAX_KEYS: usize = 4 << 20;
 
 /// A topic, and a connection to its cluster.
 pub(crate) struct Target {
@@ -20,6 +19,7 @@ pub(crate) struct Target {
     pub(crate) admin: Admin,
     /// Those of all topics that the user can see.
     pub(crate) partition_counts: BTreeMap<String, usize>,
+    cache: KeyCache,
 }
 
 impl Target {
@@ -38,13 +38,14 @@ impl Target {
         };
         let counts = topics.into_iter().filter_map(|it| Some((it.name?, it.partitions.len())));
         let partition_counts = counts.map(|(name, count)| (name.to_string(), count)).collect();
-        Ok(Self { topic: topic.to_owned(), config: config.clone(), admin, partition_counts })
+        let cache = KeyCache::default();
+        Ok(Self { topic: topic.to_owned(), config: config.clone(), admin, partition_counts, cache })
     }
 
     /// A placer that follows `partitioner`, if one is named.
     pub(crate) fn placer(&self, partitioner: Option<&str>) -> Result<Placer, Stop> {
-        let mut placer = Placer::new(self.admin.clone());
-        placer.max_keys = MAX_KEYS;
+        let mut placer = Placer::new(Reader::new(self.admin.clone()), self.cache.clone());
+        placer.creates_topics = self.config.client.auto_create_topics;
         let batching = &self.config.batching;
         // Naming the producer's own partitioner leaves the choice to its settings.
         let has_own = batching.ignore_keys || batching.strategy != Strategy::Sticky;
