@@ -155,3 +155,41 @@ fn avro_times_may_be_text_if_nothing_is_lost() {
         assert_outcome(&schema, &json!([text]).to_string(), expected);
     }
 }
+
+#[test]
+fn a_float_rounds_a_fraction_but_no_integer() {
+    let fields = json!([{"name": "f", "type": ["null", "float"]},
+        {"name": "d", "type": ["null", "double"]}]);
+    let avro = parse(Format::Avro, json!({"type": "record", "name": "R", "fields": fields}));
+    let text = r#"syntax = "proto3"; import "google/protobuf/struct.proto";
+        message M { float f = 1; double d = 2; google.protobuf.Struct s = 3; }"#;
+    let protobuf = parse(Format::Protobuf, text);
+    for (json, expected) in [
+        (r#"{"f":16777217}"#, Err("a float would round the integer 16777217")),
+        (r#"{"f":123456789012345670000}"#, Err("a float would round")),
+        (r#"{"d":-9007199254740993}"#, Err("a double would round")),
+        (r#"{"f":16777216,"d":16777217}"#, Ok(r#""f":16777216.0,"d":16777217.0"#)),
+        (r#"{"f":0.1,"d":0.10000000000000001}"#, Ok(r#""f":0.1,"d":0.1"#)),
+        (r#"{"d":1152921504606846976}"#, Ok("1.152921504606847e")),
+        (r#"{"d":1152921504606847000}"#, Ok("1.152921504606847e")),
+    ] {
+        assert_outcome(&avro, json, expected);
+        assert_outcome(&protobuf, json, expected);
+    }
+    for json in [r#"{"f":"16777217"}"#, r#"{"s":{"a":[9007199254740993]}}"#] {
+        assert_outcome(&protobuf, json, Err("would round"));
+    }
+}
+
+#[test]
+fn avro_times_are_listed_with_their_milliseconds() {
+    let time = |kind, unit| json!({"type": kind, "logicalType": unit});
+    let items = json!([time("int", "date"), time("long", "timestamp-micros"), "double"]);
+    let schema = parse(Format::Avro, json!({"type": "array", "items": items}));
+    let bytes = schema.encode_text(1, r#"[2,{"long":-1},0.5]"#, JsonStyle::Plain, None).unwrap();
+    let times = schema.times(&Framed::parse(&bytes, None).unwrap()).unwrap();
+    assert_eq!(
+        Vec::from_iter(times.iter().map(|it| [it.number, it.ms])),
+        [[2, 172_800_000], [-1, -1]]
+    );
+}

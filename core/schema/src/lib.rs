@@ -23,7 +23,7 @@ mod schema;
 mod tests;
 mod tree;
 
-pub use avro::iso_timestamp;
+pub use avro::{StoredTime, iso_timestamp};
 pub use definition::{Definition, Format, Import, JsonStyle, Origin, Reference, compact_json};
 pub use error::SchemaError;
 pub use field_type::{FieldKind, FieldType};

@@ -6,7 +6,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 
-use crate::avro::{self, Avro, Variation};
+use crate::avro::{self, Avro, StoredTime, Variation};
 use crate::budget::on_large_stack;
 use crate::definition::{compact_json, parse_json};
 use crate::error::{Result, fail, shortened};
@@ -283,6 +283,12 @@ impl Schema {
         }
     }
 
+    /// The numbers in a key or value that have one of Avro's logical types for dates and times.
+    #[doc(hidden)]
+    pub fn times(&self, framed: &Framed<'_>) -> Result<Vec<StoredTime>> {
+        self.avro().map_or(Ok(Vec::new()), |avro| avro.times(framed.body))
+    }
+
     /// Like [`decode`](Self::decode), for a reader that knows the type of each Avro field but a
     /// union of several types: those unions are in the plain style, and the rest is in the raw one.
     #[doc(hidden)]
@@ -400,7 +406,8 @@ impl Schema {
             if has_null(&json) && !Tree::of(value, true)?.is_finite() {
                 return fail("infinity and NaN can only be written with an Avro schema");
             }
-            return self.encode(id, &json, JsonStyle::Plain, None);
+            let numbers = RoundedNumbers::of_rust_value();
+            return self.encode_value(id, &json, &numbers, JsonStyle::Plain, None);
         };
         let mut out = prefix(id);
         avro.serialize(value, &mut out)?;

@@ -22,6 +22,29 @@ pub(crate) enum Variation {
     IsoTimes,
     /// Unions of several types besides null are printed in the plain style.
     PlainChoices,
+    /// Dates and times are collected instead of printed.
+    ListedTimes,
+}
+
+/// A date or a time in a record.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct StoredTime {
+    /// The number, in the unit of its logical type.
+    pub number: i64,
+    /// The same in whole milliseconds.
+    pub ms: i64,
+}
+
+impl StoredTime {
+    fn new(number: i64, time: Time) -> Self {
+        let ms = match time {
+            Time::Date => number.saturating_mul(86_400_000),
+            Time::OfDay(digits) | Time::Timestamp(digits) | Time::LocalTimestamp(digits) => {
+                number.div_euclid(10_i64.pow(digits.into()) / 1000)
+            }
+        };
+        Self { number, ms }
+    }
 }
 
 /// The unread bytes of a value.
@@ -86,6 +109,7 @@ struct Reader<'a, const PRINTS: bool> {
     trials_left: usize,
     max_output: usize,
     out: Vec<u8>,
+    times: Vec<StoredTime>,
 }
 
 /// Confluent's serializers write a value of the schema "bytes" without its length. For a decimal,
@@ -116,6 +140,13 @@ pub(super) fn read<const PRINTS: bool>(
     }
 }
 
+/// The dates and times of one value.
+pub(super) fn times(model: &Model, bytes: &[u8]) -> Result<Vec<StoredTime>> {
+    let mut reader = Reader::<false>::new(model, bytes, JsonStyle::Plain, Variation::ListedTimes);
+    reader.value(&model.root, 0)?;
+    Ok(reader.times)
+}
+
 /// Passes over one value.
 pub(super) fn skip(model: &Model, kind: &Type, input: &mut Input<'_>) -> Result<()> {
     let mut reader = Reader::<false>::new(model, input.0, JsonStyle::Plain, Variation::None);
@@ -136,8 +167,8 @@ impl<'a, const PRINTS: bool> Reader<'a, PRINTS> {
         let out = Vec::with_capacity(if PRINTS { bytes.len() * 2 + 64 } else { 0 });
         let values_left = bytes.len() * 16 + 1024;
         let max_output = crate::budget::limit().min(values_left * 32);
-        let (input, trials_left) = (Input(bytes), values_left * 8);
-        Self { model, style, variation, input, values_left, trials_left, max_output, out }
+        let (input, trials_left, times) = (Input(bytes), values_left * 8, Vec::new());
+        Self { model, style, variation, input, values_left, trials_left, max_output, out, times }
     }
 
     fn value(&mut self, kind: &Type, depth: usize) -> Result<()> {
@@ -177,6 +208,10 @@ impl<'a, const PRINTS: bool> Reader<'a, PRINTS> {
         match (self.variation, time) {
             (Variation::IsoTimes, Some(time)) if let Some(text) = time.text(number) => {
                 self.print(text)
+            }
+            (Variation::ListedTimes, Some(time)) if !PRINTS => {
+                self.times.push(StoredTime::new(number, time));
+                Ok(())
             }
             _ => self.print(number),
         }

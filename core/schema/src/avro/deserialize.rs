@@ -52,18 +52,23 @@ impl<'r> Branch<'r> {
             && !fields.iter().any(|(_, it)| is_tag(it))
     }
 
-    /// The variant of this branch's name, or else the one in its position.
+    /// The variant of this branch's name, or else the one in its position. `None` if the variant
+    /// is named by the value, as that of an enum in a nullable string is.
     fn variant(&self, variants: &[&'static str]) -> Option<&'static str> {
         let branch_of = |name: &str| self.union.find(self.model, name);
-        let is_symbol = match &self.value {
-            Datum::Text(text) if self.model.shape(&self.union[self.index]).is_some() => {
-                variants.iter().any(|it| it == text)
-            }
-            _ => false,
-        };
-        let is_aligned = !self.is_optional && !is_symbol && variants.len() == self.union.len();
+        let names_variant =
+            matches!(&self.value, Datum::Text(text) if variants.iter().any(|it| it == text));
+        let is_choice = self.union.is_choice();
+        let is_aligned = !self.is_optional && variants.len() == self.union.len();
+        // In `enum Text { Null, String(String) }`, the string may be "Null".
+        let mirrors_union = || is_aligned && variants.iter().all(|it| branch_of(it).is_some());
+        if names_variant && !is_choice && !mirrors_union() {
+            return None;
+        }
+        let is_symbol = names_variant && self.model.shape(&self.union[self.index]).is_some();
+        let has_position = is_aligned && is_choice && !is_symbol;
         let in_position =
-            variants.get(self.index).filter(|it| is_aligned && branch_of(it).is_none());
+            variants.get(self.index).filter(|it| has_position && branch_of(it).is_none());
         variants.iter().find(|it| branch_of(it) == Some(self.index)).or(in_position).copied()
     }
 }

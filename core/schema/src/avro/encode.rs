@@ -129,6 +129,9 @@ impl<'a> Writer<'a> {
                 _ => self.mismatch(kind, value),
             },
             _ => match self.primitive(kind, value) {
+                Some(()) if let (Type::Float | Type::Double, Some(input)) = (kind, self.input) => {
+                    input.check_float(value, *kind == Type::Float)
+                }
                 Some(()) => self.check_time(kind, value),
                 None => self.mismatch(kind, value),
             },

@@ -16,6 +16,7 @@ mod serialize;
 mod times;
 mod violations;
 
+pub use decode::StoredTime;
 pub(crate) use decode::Variation;
 use encode::Writer;
 use model::{Model, Shape, Type};
@@ -92,6 +93,10 @@ impl Avro {
 
     pub(crate) fn decode(&self, bytes: &[u8], style: JsonStyle, how: Variation) -> Result<String> {
         String::from_utf8(decode::read::<true>(&self.model, bytes, style, how)?).or_else(fail)
+    }
+
+    pub(crate) fn times(&self, bytes: &[u8]) -> Result<Vec<StoredTime>> {
+        decode::times(&self.model, bytes)
     }
 
     pub(crate) fn validate(&self, bytes: &[u8]) -> Result<()> {

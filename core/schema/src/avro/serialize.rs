@@ -8,6 +8,7 @@ use super::labels::Label;
 use super::model::{Field, Model, Shape, Type, Union, simple_name};
 use crate::error::{Result, fail};
 use crate::framing::put_long;
+use crate::numbers::refuse_f64;
 use crate::tree::Tree;
 
 /// How well a branch of a union suits a value, from best to worst.
@@ -50,6 +51,9 @@ impl Writer<'_> {
             }
             (Type::Float | Type::Double, _, Tree::Float(number, _)) if !number.is_finite() => {
                 self.write(kind, &number.to_string().into(), depth)
+            }
+            (Type::Float, _, &Tree::Float(number, _)) if f64::from(number as f32) != number => {
+                refuse_f64(number)
             }
             (.., Tree::Float(number, _)) if number.is_finite() => {
                 self.write(kind, &(*number).into(), depth)

@@ -19,9 +19,9 @@ pub(super) fn check(kind: &Kind, json: &Value, rounded: &RoundedNumbers<'_>) -> 
             if is_infinite && text.contains(char::is_numeric) {
                 return fail("the number is too large");
             }
-            Ok(())
+            rounded.check_float(json, *kind == Kind::Float)
         }
-        (Kind::Float | Kind::Double, _) => Ok(()),
+        (Kind::Float | Kind::Double, _) => rounded.check_float(json, *kind == Kind::Float),
         (_, Value::Number(number)) if number.is_f64() => {
             let is_large = number.as_f64().is_some_and(|it| it.abs() >= FIRST_INEXACT_INTEGER);
             if is_large || rounded.original(json).is_some() {
@@ -39,7 +39,12 @@ fn check_message(
     rounded: &RoundedNumbers<'_>,
 ) -> Result<()> {
     match (kind.full_name(), json) {
-        ("google.protobuf.Struct" | "google.protobuf.Value", _) => Ok(()),
+        ("google.protobuf.Struct" | "google.protobuf.Value" | "google.protobuf.ListValue", _) => {
+            match json {
+                Value::Number(_) => rounded.check_float(json, false),
+                _ => children(json).try_for_each(|it| check_message(kind, it, rounded)),
+            }
+        }
         ("google.protobuf.Any", _) => {
             let name = json["@type"].as_str().and_then(|url| url.rsplit('/').next());
             let packed = name.and_then(|name| kind.parent_pool().get_message_by_name(name));

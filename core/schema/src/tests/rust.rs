@@ -150,3 +150,42 @@ fn a_number_is_not_read_in_another_unit() {
         assert!(read::<Value>(&old, &bytes, &new).unwrap_err().contains("has changed"));
     }
 }
+
+#[test]
+fn an_enum_comes_back_from_a_nullable_string() {
+    #[derive(Debug, PartialEq, Serialize, Deserialize)]
+    enum Side {
+        Buy,
+        Sell,
+    }
+    #[derive(Debug, PartialEq, Serialize, Deserialize)]
+    enum Kind {
+        String,
+        Number,
+    }
+    #[derive(Debug, PartialEq, Serialize, Deserialize)]
+    enum Text {
+        Null,
+        String(String),
+    }
+    let nullable = json!(["null", "string"]);
+    assert_stored(&nullable, Side::Buy, r#""Buy""#);
+    assert_stored(&nullable, Side::Sell, r#""Sell""#);
+    assert_stored(&nullable, Some(Kind::String), r#""String""#);
+    assert_stored(&nullable, Some(Kind::Number), r#""Number""#);
+    assert_stored(&nullable, Text::String("Null".to_owned()), r#""Null""#);
+    assert_stored(&nullable, Text::Null, "null");
+    let schema = parse(Avro, nullable);
+    assert!(read::<Side>(&schema, &schema.serialize(1, &()).unwrap(), &schema).is_err());
+}
+
+#[test]
+fn a_float_takes_no_number_that_it_would_round() {
+    assert_stored(&json!("float"), 0.1_f32, "0.1");
+    assert_stored(&json!("float"), 0.5_f64, "0.5");
+    assert_refused(&parse(Avro, json!(["null", "float"])), 0.1_f64, "use an f32");
+    assert_refused(&parse(Avro, json!("double")), i64::MAX, "would round");
+    let message = proto("message M { float a = 1; }");
+    assert!(message.serialize(1, &BTreeMap::from([("a", 0.1_f32)])).is_ok());
+    assert_refused(&message, BTreeMap::from([("a", 0.123_456_789_f64)]), "use an f32");
+}
