@@ -10,6 +10,7 @@ use base64::prelude::BASE64_STANDARD;
 use bytes::Bytes;
 use ottla_client::ConsumerRecord;
 use ottla_registry::{Format, Framed, JsonStyle, Part, Registry, Schema, SchemaId};
+use ottla_schema::StoredTime;
 use ottla_wire::base::HashMap;
 use parking_lot::Mutex;
 use serde::de::IgnoredAny;
@@ -345,6 +346,12 @@ impl Decoder {
             _ => DataFormat::JsonSchema,
         };
         Ok((format, schema.decode(&framed, style).map_err(invalid)?))
+    }
+
+    /// The dates and times of a key or a value, if it is decoded with a schema.
+    pub(super) fn times(&self, record: &ConsumerRecord, part: Part) -> Option<Vec<StoredTime>> {
+        let framed = framed(record, part).filter(|_| self.format(record, part).has_schema())?;
+        self.schema(framed.id).ok()?.times(&framed).ok()
     }
 
     pub(super) fn schema(&self, id: SchemaId) -> Result<Arc<Schema>> {

@@ -117,7 +117,8 @@ impl Expression {
     }
 
     fn note_use(&mut self, name: &str, field: Option<&String>) -> Result<(), String> {
-        if let Some(variable) = VARIABLES.into_iter().find(|it| *it == name) {
+        let mut known = VARIABLES.into_iter().chain([times::RECORD_TIMES]);
+        if let Some(variable) = known.find(|it| *it == name) {
             match (self.variables.entry(variable).or_insert(Some(BTreeSet::new())), field) {
                 (Some(fields), Some(field)) => _ = fields.insert(field.clone()),
                 (fields, _) => *fields = None,
@@ -308,11 +309,35 @@ mod tests {
             ("value.ms == timestamp('2026-12-01')", r#"{"ms":1796083200000}"#, Some(true)),
             ("timestamp(value.at) < '2026-12-01'", r#"{"at":"2026-12-01T00:30+01"}"#, Some(true)),
             ("timestamp(value.at) < '2026-12-01'", r#"{"at":"soon"}"#, None),
+            ("timestamp(value.at) == '2026-12-01'", r#"{"at":1796083200}"#, Some(true)),
+            ("timestamp(value.at) == '2026-12-01'", r#"{"at":1796083200000}"#, Some(true)),
+            ("timestamp(value.at) == '2026-12-01'", r#"{"at":1796083200000000}"#, Some(true)),
         ] {
             assert_eq!(test(filter, json, Duration::from_secs(600)), expected, "{filter}");
         }
         for filter in ["timestamp > 'December'", "timestamp > 2026-12-10", "timestamp('') > 0"] {
             assert!(Expression::parse(filter).is_err(), "{filter}");
+        }
+    }
+
+    #[test]
+    fn a_time_has_the_unit_of_its_schema_and_stays_a_number() {
+        let json = r#"{"day":20788,"all":[{"at":86400000000}],"twice":1}"#;
+        let stored = [(20_788, 1_796_083_200_000), (86_400_000_000, 86_400_000), (1, 1), (1, 0)];
+        let stored = stored.map(|(number, ms)| ottla_schema::StoredTime { number, ms });
+        for (filter, expected) in [
+            ("timestamp(value.day) == '2026-12-01' && value.day == 20788", Some(true)),
+            ("value.all.all(it, timestamp(it.at) == '1970-01-02' && it.at > 1e10)", Some(true)),
+            ("timestamp(value.twice) > 0", None),
+        ] {
+            let expression = Expression::parse(filter).unwrap();
+            let deadline = Instant::now() + Duration::from_secs(600);
+            let result =
+                expression.test(&expression.context(), deadline, |name, fields| match name {
+                    times::RECORD_TIMES => times::of_record(stored),
+                    _ => from_json(json, fields).unwrap(),
+                });
+            assert_eq!(result.ok(), expected, "{filter}");
         }
     }
 

@@ -17,6 +17,7 @@ use super::decode::{DataFormat, Decoded, Decoder, field};
 use super::error::{Error, Result, invalid};
 use super::expression::{self, Expression, Fields};
 use super::prefilter::{Prefilter, Verdict};
+use super::times;
 
 /// How long an expression may take for the records of one fetch.
 const TIME_LIMIT: Duration = Duration::from_secs(5);
@@ -174,6 +175,10 @@ impl Filter {
             "partition" => Value::Int(record.partition.into()),
             "offset" => Value::Int(record.offset.0),
             "timestamp" => Value::Int(record.timestamp),
+            times::RECORD_TIMES => {
+                let parts = [Part::Key, Part::Value].into_iter();
+                times::of_record(parts.filter_map(|it| self.decoder.times(record, it)).flatten())
+            }
             _ => expression::map(record.headers.iter().map(|header| {
                 let value = header.value.as_ref().map(|it| Decoded::guess(it).text.into_owned());
                 (String::from_utf8_lossy(&header.key).into_owned(), value.into())
