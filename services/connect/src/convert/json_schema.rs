@@ -11,6 +11,10 @@ use crate::{Field, Schema, Type, Value, View};
 
 /// A recursive schema reaches this depth.
 const MAX_DEPTH: usize = 64;
+/// The most unlisted properties that become fields of one struct. They are searched one by one.
+const MAX_UNLISTED: usize = 1024;
+/// The most nulls that the items of an array get for each other's unlisted properties.
+const MAX_ADDED_NULLS: usize = 1 << 16;
 
 pub(super) struct Writer {
     pub(super) style: Style,
@@ -198,6 +202,59 @@ fn annotate(mut schema: Schema, json: View<'_>) -> Schema {
         Some(default) => schema.with_default(default),
         None => schema,
     }
+}
+
+/// A schema that holds all of these plain `values` without loss. It differs from `schema` only in
+/// the unlisted properties and the numbers that would be rounded, which are of [`Type::Any`].
+pub(super) fn extended(schema: &Schema, values: &[&Value]) -> Schema {
+    let any = || Schema::new(Type::Any).optional();
+    let entries = || values.iter().flat_map(|it| View::new(None, it).fields());
+    let kind = match schema.kind() {
+        _ if values.is_empty() => return schema.clone(),
+        Type::Array(item) => {
+            let items = values.iter().flat_map(|it| match it {
+                Value::Array(items) => items.as_slice(),
+                _ => &[],
+            });
+            Type::Array(extended(item, &Vec::from_iter(items)))
+        }
+        Type::Map(keys, item) => {
+            let items = Vec::from_iter(entries().map(|(_, it)| it.value));
+            Type::Map(keys.clone(), extended(item, &items))
+        }
+        Type::Struct(listed) => {
+            let mut given = BTreeMap::<_, Vec<_>>::new();
+            entries().for_each(|(name, it)| given.entry(name).or_default().push(it.value));
+            let mut fields = Vec::from_iter(listed.iter().map(|Field { name, schema }| {
+                let values = given.remove(&**name).unwrap_or_default();
+                Field::new(name.clone(), extended(schema, &values))
+            }));
+            let nulls = given.values().map(|it| values.len().saturating_sub(it.len()));
+            if given.len() > MAX_UNLISTED || nulls.sum::<usize>() > MAX_ADDED_NULLS {
+                return any();
+            }
+            fields.extend(given.into_keys().map(|name| Field::new(name, any())));
+            if fields == *listed {
+                return schema.clone();
+            }
+            return schema.clone().with_fields(fields).with_optional(schema.is_optional());
+        }
+        _ if values.iter().any(|it| is_rounded(it, schema)) => return any(),
+        _ => return schema.clone(),
+    };
+    match kind == *schema.kind() {
+        true => schema.clone(),
+        false => Schema::new(kind).with_optional(schema.is_optional()),
+    }
+}
+
+fn is_rounded(value: &Value, schema: &Schema) -> bool {
+    let digits = match value {
+        Value::Int(number) => number.to_string().into(),
+        Value::Number(digits) => digits.clone(),
+        _ => return false,
+    };
+    matches!(parse::exact_value(&digits, schema), Ok(None))
 }
 
 #[cfg(test)]

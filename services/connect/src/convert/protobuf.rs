@@ -67,6 +67,10 @@ fn logical_parts(kind: &MessageDescriptor, view: View<'_>) -> Option<Vec<Value>>
         (TIMESTAMP, Schema::TIMESTAMP, &Value::Int(ms)) => {
             vec![ms.div_euclid(1000), ms.rem_euclid(1000) * NANOS_PER_MS]
         }
+        (TIMESTAMP, Schema::ISO_TIMESTAMP, Value::String(text)) => {
+            let Timestamp { seconds, nanos } = text.parse().ok()?;
+            vec![seconds, nanos.into()]
+        }
         _ => return None,
     };
     Some(numbers.into_iter().map(Value::Int).collect())
@@ -113,7 +117,10 @@ fn set(message: &mut DynamicMessage, field: &FieldDescriptor, view: View<'_>) ->
 fn to_proto(kind: &Kind, view: View<'_>) -> Result<Proto> {
     let float = || match view.value {
         Value::Float(number) => Some(*number),
-        Value::Int(number) => Some(*number as f64),
+        Value::Int(number) => {
+            let near = if *kind == Kind::Float { (*number as f32).into() } else { *number as f64 };
+            (near as i128 == i128::from(*number)).then_some(near)
+        }
         Value::Number(digits) => digits.parse().ok(),
         _ => None,
     };
@@ -160,26 +167,20 @@ pub(super) fn read(message: &DynamicMessage, schema: &Schema) -> Result<Value> {
 
 fn read_logical(message: &DynamicMessage, schema: &Schema) -> Option<Value> {
     let part = |number| message.get_field_by_number(number)?.as_i32().map(i64::from);
-    let whole_ms = |nanos: i64| (nanos % NANOS_PER_MS == 0).then_some(nanos / NANOS_PER_MS);
-    let is_text = *schema.kind() == Type::String;
-    Some(Value::Int(match message.descriptor().full_name() {
+    Some(match message.descriptor().full_name() {
         DATE => {
             let month = Month::try_from(part(2)?.to_u8()?).ok()?;
             let date =
                 Date::from_calendar_date(part(1)?.to_i32()?, month, part(3)?.to_u8()?).ok()?;
-            (date.to_julian_day() - EPOCH_DAY).into()
+            Value::from(date.to_julian_day() - EPOCH_DAY)
         }
-        TIME if is_text => {
+        TIME => {
             let [hour, minute, second, nanos] = [part(1)?, part(2)?, part(3)?, part(4)?];
-            return Some(format!("{hour:02}:{minute:02}:{second:02}.{nanos:09}Z").into());
+            format!("{hour:02}:{minute:02}:{second:02}.{nanos:09}Z").into()
         }
-        TIME => ((part(1)? * 60 + part(2)?) * 60 + part(3)?) * 1000 + whole_ms(part(4)?)?,
         TIMESTAMP => {
             let seconds = message.get_field_by_number(1)?.as_i64()?;
-            if is_text {
-                return Some(Timestamp { seconds, nanos: part(2)?.to_i32()? }.to_string().into());
-            }
-            seconds.checked_mul(1000)?.checked_add(whole_ms(part(2)?)?)?
+            Timestamp { seconds, nanos: part(2)?.to_i32()? }.to_string().into()
         }
         _ => {
             let unscaled = Value::Bytes(message.get_field_by_number(1)?.as_bytes()?.clone());
@@ -191,7 +192,7 @@ fn read_logical(message: &DynamicMessage, schema: &Schema) -> Option<Value> {
                 None => Some(number.to_string().into()),
             };
         }
-    }))
+    })
 }
 
 fn read_field(message: &DynamicMessage, field: &FieldDescriptor, schema: &Schema) -> Result<Value> {
@@ -272,14 +273,12 @@ mod tests {
             ("none", text.clone().named("io.debezium.data.Enum").with_parameter("allowed", "é,\"")),
             ("price", Schema::decimal(2)),
             ("days", Schema::new(Type::Array(Schema::date()))),
-            ("time", Schema::time()),
-            ("at", Schema::timestamp()),
             ("tags", Schema::new(Type::Map(text.clone(), text.optional()))),
             ("Inner", Schema::new(Type::Struct(Vec::new())).named("other.Inner")),
         ];
         let fields = fields.map(|(name, schema)| Field::new(name, schema.optional()));
         let schema = Schema::new(Type::Struct(fields.into())).named("shop.Row");
-        let json = r#"{"zero":0,"none":null,"price":-1.5,"days":[-1,0],"time":86399999,"at":-1,
+        let json = r#"{"zero":0,"none":null,"price":-1.5,"days":[-1,0],
             "tags":{"b":null,"a":""},"Inner":{}}"#;
         let row = Data::new(schema.clone(), parse::value(&json.into(), Some(&schema)).unwrap());
         for nullables in [Nullables::Optional, Nullables::Wrapper] {
@@ -289,6 +288,17 @@ mod tests {
                 assert_eq!(round_trip(&compile(file), data).as_ref(), Ok(data));
             }
         }
+    }
+
+    #[test]
+    fn times_come_back_as_text() {
+        let fields =
+            vec![Field::new("time", Schema::time()), Field::new("at", Schema::timestamp())];
+        let schema = Schema::new(Type::Struct(fields));
+        let kind = compile(protobuf_schema::write(&schema, Nullables::Optional, &[]).unwrap());
+        let row = Data::new(schema, Value::Struct(vec![Value::Int(86_399_999), Value::Int(-1)]));
+        let texts = vec!["23:59:59.999000000Z".into(), "1969-12-31T23:59:59.999Z".into()];
+        assert_eq!(round_trip(&kind, &row).unwrap().value, Value::Struct(texts));
     }
 
     #[test]

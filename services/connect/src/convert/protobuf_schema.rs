@@ -236,15 +236,9 @@ fn parameters(field: &FieldDescriptor) -> Option<BTreeMap<String, String>> {
 #[derive(Default)]
 pub(super) struct Reader {
     known: BTreeMap<String, Option<Schema>>,
-    /// Whether times are text in ISO 8601, because Connect's types have only milliseconds.
-    has_text_times: bool,
 }
 
 impl Reader {
-    pub(super) fn with_text_times() -> Self {
-        Self { has_text_times: true, ..Self::default() }
-    }
-
     /// `None` for a recursive message, which Connect's schemas cannot express.
     pub(super) fn message(&mut self, message: &MessageDescriptor, depth: usize) -> Option<Schema> {
         if let Some(known) = self.known.get(message.full_name()) {
@@ -255,14 +249,9 @@ impl Reader {
             // Unless the field declares a scale, each value has its own, which only text can keep.
             (DECIMAL, _) => Some(Schema::new(Type::String)),
             (DATE, _) => Some(Schema::date()),
-            (TIME, _) if self.has_text_times => {
-                Some(Schema::new(Type::String).named(Schema::ISO_TIME))
-            }
-            (TIMESTAMP, _) if self.has_text_times => {
-                Some(Schema::new(Type::String).named(Schema::ISO_TIMESTAMP))
-            }
-            (TIME, _) => Some(Schema::time()),
-            (TIMESTAMP, _) => Some(Schema::timestamp()),
+            // Connect's types for times have only milliseconds.
+            (TIME, _) => Some(Schema::new(Type::String).named(Schema::ISO_TIME)),
+            (TIMESTAMP, _) => Some(Schema::new(Type::String).named(Schema::ISO_TIMESTAMP)),
             (_, Some(field)) => self.field(&field, depth + 1),
             (name, None) => {
                 // Any field may be missing from the records of another version.

@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use ottla_registry::{Format, Framed, JsonStyle};
-use prost_reflect::{DynamicMessage, ReflectMessage};
+use prost_reflect::ReflectMessage;
 
 use super::{avro_schema, json_schema, protobuf, protobuf_schema};
 use crate::data::parse;
@@ -18,8 +18,6 @@ pub(super) struct Reader {
     schema: Option<Schema>,
     /// A Protobuf schema has several types of record.
     messages: protobuf_schema::Reader,
-    /// The same for messages with a time that is finer than milliseconds.
-    fine_messages: protobuf_schema::Reader,
 }
 
 impl Reader {
@@ -33,7 +31,6 @@ impl Reader {
             registered,
             schema: schema.filter(Schema::is_typed),
             messages: protobuf_schema::Reader::default(),
-            fine_messages: protobuf_schema::Reader::with_text_times(),
         }
     }
 
@@ -41,9 +38,8 @@ impl Reader {
         let registered = &self.registered;
         if self.format == Format::Protobuf {
             let message = registered.protobuf_message(framed).map_err(Error::bad_record)?;
-            let read = read_message(&mut self.messages, &message);
-            if let Some(data) = read.or_else(|_| read_message(&mut self.fine_messages, &message))? {
-                return Ok(data);
+            if let Some(schema) = self.messages.message(&message.descriptor(), 0) {
+                return protobuf::read(&message, &schema).map(|value| Data::new(schema, value));
             }
         } else if validates {
             registered.validate(framed).map_err(Error::bad_record)?;
@@ -51,24 +47,24 @@ impl Reader {
         if let Some(schema) = &self.schema {
             let json = Text::from(registered.decode_for_types(framed).map_err(Error::bad_record)?);
             // Only JSON can hold more than its schema lists.
-            let value = match registered.format() {
-                Format::Json => parse::exact_value(&json, schema),
-                _ => parse::value(&json, Some(schema)).map(Some),
+            let data = match registered.format() {
+                Format::Json => read_document(&json, schema),
+                _ => parse::value(&json, Some(schema)).map(|it| Data::new(schema.clone(), it)),
             };
-            if let Some(value) = value.map_err(Error::bad_record)? {
-                return Ok(Data::new(schema.clone(), value));
-            }
+            return data.map_err(Error::bad_record);
         }
         let json = registered.decode(framed, JsonStyle::Plain).map_err(Error::bad_record)?;
         parse::value(&json.into(), None).map(Data::from).map_err(Error::bad_record)
     }
 }
 
-/// `None` for a recursive message.
-fn read_message(
-    schemas: &mut protobuf_schema::Reader,
-    message: &DynamicMessage,
-) -> Result<Option<Data>> {
-    let Some(schema) = schemas.message(&message.descriptor(), 0) else { return Ok(None) };
-    protobuf::read(message, &schema).map(|value| Some(Data::new(schema, value)))
+fn read_document(json: &Text, schema: &Schema) -> Result<Data, String> {
+    if let Some(value) = parse::exact_value(json, schema)? {
+        return Ok(Data::new(schema.clone(), value));
+    }
+    let schema = json_schema::extended(schema, &[&parse::value(json, None)?]);
+    Ok(Data {
+        value: parse::value(json, Some(&schema))?,
+        schema: Some(schema).filter(Schema::is_typed),
+    })
 }

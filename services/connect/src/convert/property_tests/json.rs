@@ -67,3 +67,21 @@ fn every_document_comes_back_equal() {
     }
     assert_mostly_accepted(&accepted);
 }
+
+#[test]
+fn an_unlisted_property_or_a_long_number_leaves_its_neighbours_their_types() {
+    let price = json!({"type": "string", "connect.type": "bytes", "title": crate::Schema::DECIMAL,
+        "connect.parameters": {"scale": "2"}});
+    let line = json!({"type": "object", "properties": {"price": price, "x": {"type": "number"}}});
+    let lines = json!({"type": "array", "items": line});
+    let kind = json!({"type": "object", "properties": {"lines": lines, "price": price}});
+    let schema = compile(Format::Json, kind);
+    for text in [
+        r#"{"price":"BOI=","more":{"a":1}}"#,
+        r#"{"lines":[{"price":"BOI=","x":0.10000000000000001},{"x":1,"more":2}]}"#,
+    ] {
+        let bytes = schema.encode_text(1, text, JsonStyle::Plain, None).unwrap();
+        let expected = canonical(&text.replace(r#""BOI=""#, "12.50"));
+        assert_eq!(canonical(&printed(&converted(&schema, &bytes))), expected);
+    }
+}

@@ -97,3 +97,14 @@ fn every_message_comes_back_equal() {
     assert_mostly_accepted(&by_serde);
     assert_mostly_accepted(&by_converter);
 }
+
+#[test]
+fn a_time_has_one_form_whatever_its_digits() {
+    let text = format!("{HEAD} message M {{ google.protobuf.Timestamp at = 1; }}");
+    let schema = compile(Format::Protobuf, text);
+    for at in ["2027-01-02T17:37:51.123Z", "2027-01-02T17:37:51.123456Z"] {
+        let record = json!({"at": at});
+        let bytes = schema.encode(1, &record, JsonStyle::Plain, None).unwrap();
+        assert_eq!(printed(&converted(&schema, &bytes)), record.to_string());
+    }
+}
