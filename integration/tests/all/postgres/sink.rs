@@ -60,6 +60,36 @@ fn a_bad_row_is_a_dead_letter_and_an_outage_is_not() {
 
 #[test]
 #[ignore = "gate"]
+fn a_wider_schema_widens_its_columns_or_is_refused() {
+    let rig = Rig::start();
+    rig.db.sql("CREATE TABLE viewed (id int, f real); CREATE VIEW v AS TABLE viewed");
+    let line = |[id, f]: [&str; 2], payload: Value| {
+        let fields = json!([{"field": "id", "type": id}, {"field": "f", "type": f}]);
+        format!(
+            "|{}\n",
+            json!({"schema": {"type": "struct", "fields": fields}, "payload": payload})
+        )
+    };
+    let lines = [
+        line(["int32", "float"], json!({"id": 1, "f": 0.5})),
+        line(["int64", "double"], json!({"id": 2, "f": 1_234_567.891_234})),
+        line(["int64", "double"], json!({"id": 5_000_000_000_i64, "f": 1})),
+        line(["int64", "double"], json!({"id": 3, "f": 2})),
+    ];
+    for topic in ["t", "viewed"] {
+        rig.produce(topic, &lines.concat());
+    }
+    let config = json!({
+        "topics": "t,viewed", "auto.create": true, "auto.evolve": true, "errors.tolerance": "all",
+        "value.converter": "JsonConverter", "value.converter.schemas.enable": true,
+    });
+    rig.rest.create("sink", &sink(&rig.db, &config));
+    rig.db.wait_for("TABLE t ORDER BY id", "1|0.5\n2|1234567.891234\n3|2\n5000000000|1");
+    rig.db.wait_for("TABLE viewed ORDER BY id", "1|0.5\n3|2");
+}
+
+#[test]
+#[ignore = "gate"]
 fn bad_rows_in_a_large_insert_cost_no_other_row() {
     let rig = Rig::start();
     rig.db.sql("CREATE TABLE t (id int CHECK (id <> 7))");

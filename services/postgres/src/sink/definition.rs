@@ -85,7 +85,7 @@ pub(super) async fn apply(
         }
         None if table.oid == 0 => table.create(db, settings, &cells, keys).await,
         None => {
-            table.follow(db, settings, &cells, keys).await?;
+            table.follow(db, settings, &cells, keys, true).await?;
             table.add_missing(db, settings, &cells).await
         }
     };

@@ -3,7 +3,7 @@
 //! A table with rows only gains columns and wider types, so a late record of an older schema
 //! destroys nothing. Other migrations cause a repeated snapshot, which starts with an empty table.
 
-use ottla_connect::{Result, Schema, View};
+use ottla_connect::{ErrorKind, Result, Schema, View};
 use postgres_protocol::escape::escape_literal;
 use serde_json::json;
 
@@ -55,7 +55,7 @@ struct Wanted {
 }
 
 impl Wanted {
-    fn is_wider(&self, column: &Column, settings: &Settings) -> bool {
+    fn is_wider(&self, column: &Column, mirrors: bool) -> bool {
         let current = column.target.modifier;
         if self.base == column.cast || (&*column.cast, &*self.base) == ("character varying", "text")
         {
@@ -63,7 +63,7 @@ impl Wanted {
             let keeps_scale =
                 column.target.family != Family::Numeric || self.modifier as u16 == current as u16;
             let is_longer = self.modifier < 0 || (self.modifier > current && keeps_scale);
-            return settings.mirrors && current >= 0 && is_longer;
+            return mirrors && current >= 0 && is_longer;
         }
         WIDENINGS.iter().any(|types| {
             let mut wider =
@@ -226,15 +226,18 @@ impl Table {
         Ok(found)
     }
 
-    /// Adapts the existing columns to `cells`, which are a whole row of a change event.
+    /// Adapts the existing columns to `cells`, which are a whole row. A plain row only widens
+    /// numbers and dates.
     pub(super) async fn follow(
         &mut self,
         db: &mut Connection,
         settings: &Settings,
         cells: &[Cell<'_>],
         keys: usize,
+        is_event: bool,
     ) -> Result<()> {
-        let redefines = settings.mirrors && self.lock_if_empty(db).await?;
+        let mirrors = settings.mirrors && is_event;
+        let redefines = mirrors && self.lock_if_empty(db).await?;
         if redefines {
             self.match_names(db, settings, cells).await?;
         }
@@ -242,7 +245,7 @@ impl Table {
             // Another partition may have widened the column further since it was read.
             if self.position(cell.name, 0).is_some_and(|it| {
                 wanted.declared != self.columns[it].declared
-                    && wanted.is_wider(&self.columns[it], settings)
+                    && wanted.is_wider(&self.columns[it], mirrors)
             }) {
                 self.load(db).await?;
             }
@@ -254,12 +257,19 @@ impl Table {
                 continue;
             }
             let action = format!("ALTER {} TYPE {}", column.quoted, wanted.declared);
-            if wanted.is_wider(column, settings) {
+            if wanted.is_wider(column, mirrors) {
                 let owner = db.query_row(OWNER, &[&self.oid.to_string(), &column.name]).await?;
                 let sql = format!("ALTER TABLE {} {action}", owner.text(0));
-                // A child of two parents, as after one was renamed, must leave them instead.
-                if attempt(db, async |db| self.define(db, sql).await).await?.is_some() {
-                    self.alter(db, &action).await?;
+                match attempt(db, async |db| self.define(db, sql).await).await? {
+                    None => {}
+                    // A child of two parents, as after one was renamed, must leave them instead.
+                    Some(_) if is_event => self.alter(db, &action).await?,
+                    // A view may use the column. The values may fit, and each is checked.
+                    Some(error) if error.kind() == ErrorKind::Fatal => {
+                        tracing::warn!(%error, "cannot widen a column to the type of its field");
+                        self.keeps_types = true;
+                    }
+                    Some(error) => return Err(error),
                 }
             } else if redefines {
                 self.alter(db, &format!("{action} USING NULL")).await?;

@@ -261,6 +261,8 @@ impl PostgresSink {
                 return Ok(Error::retriable("an enum has got the values that a row needs"));
             }
             "run ALTER TYPE … ADD VALUE in the sink's database, and restart the sink".to_owned()
+        } else if has_code("22003") {
+            return Ok(Error::bad_record(format!("{error}: {}", render::WIDEN)));
         } else {
             return Ok(error);
         };

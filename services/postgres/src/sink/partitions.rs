@@ -98,7 +98,7 @@ impl Parent<'_> {
             || !table.differences(self.db, settings, cells, 0).await?.is_empty();
         if differs && !is_partitioned {
             self.detach(|_| true).await?;
-            table.follow(self.db, settings, cells, 0).await?;
+            table.follow(self.db, settings, cells, 0, true).await?;
         }
         let members = json!({"parent": table.quoted, "bounds": bounds}).to_string();
         self.store.query(self.db, SAVE, &[self.name, &members]).await.map(drop)

@@ -16,18 +16,24 @@ const MAX_DIGITS: i64 = 16_383;
 /// Debezium writes infinite timestamps as numbers beyond this.
 pub(super) const INFINITE: u64 = 9_223_372_036_800_000_000;
 
+/// The cure for a value that its column cannot hold.
+pub(super) const WIDEN: &str =
+    "widen the column's type, as auto.evolve=true does for a wider schema";
+
 /// What is known about a value besides its schema.
 #[derive(Clone, Copy)]
 pub(super) struct Encoding {
     /// Whether a change event holds it.
     pub(super) is_event: bool,
+    /// Whether its record has a schema.
+    pub(super) is_typed: bool,
     /// With `Plain`, times are milliseconds and bytes are base64.
     pub(super) field: FieldEncoding,
 }
 
 impl Default for Encoding {
     fn default() -> Self {
-        Self { is_event: false, field: FieldEncoding::Plain }
+        Self { is_event: false, is_typed: false, field: FieldEncoding::Plain }
     }
 }
 
@@ -185,10 +191,9 @@ impl Target {
             },
             _ => self.structure(view, out)?,
         }
-        if encoding.is_event && !self.is_array && self.rounds(&out[start..]) {
-            return Err(Error::bad_record(
-                "the column would round the captured value: widen its type",
-            ));
+        let is_exact = encoding.is_event || encoding.is_typed;
+        if is_exact && !self.is_array && self.rounds(&out[start..]) {
+            return Err(Error::bad_record(format!("the column would round the value: {WIDEN}")));
         }
         if matches!(self.family, Family::Date | Family::Timestamp) {
             rewrite_year(out, start);
@@ -221,6 +226,10 @@ impl Target {
                 number.is_finite()
                     && f64::from(stored) != number
                     && stored.to_string().parse() != Ok(number)
+            }),
+            Family::Double => text.parse::<i64>().is_ok_and(|number| {
+                let stored = number as f64;
+                stored as i128 != i128::from(number) && stored.to_string() != text
             }),
             _ => false,
         }
@@ -282,6 +291,9 @@ impl Target {
             (Family::Bits, _) if encoding.is_event && schema.is_none() => {
                 self.bytes(&base64(text)?, schema, out)
             }
+            // Debezium's infinite milliseconds, after they were a Protobuf timestamp.
+            (Family::Timestamp, _) if text.starts_with("+292278994-") => out.push_str("infinity"),
+            (Family::Timestamp, _) if text.starts_with("-292275055-") => out.push_str("-infinity"),
             (Family::Numeric, "POSITIVE_INFINITY") => out.push_str("Infinity"),
             (Family::Numeric, "NEGATIVE_INFINITY") => out.push_str("-Infinity"),
             _ => out.push_str(text),
@@ -427,7 +439,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_captured_value_is_not_rounded() {
+    fn a_captured_or_typed_value_is_not_rounded() {
         let whole_numbers = (9 << 16) + 4;
         for (column, modifier, value, text) in [
             ("timestamp", -1, Value::Int(1_709_212_455_123), Some("2024-02-29T13:14:15.123Z")),
@@ -438,13 +450,18 @@ mod tests {
             ("date", -1, "2024-05-05T13:14:15Z".into(), None),
             ("timestamp", 0, "2024-05-05T13:14:15.5Z".into(), None),
             ("float4", -1, Value::Float(1_234_567.891), None),
+            ("float8", -1, Value::Int(9_007_199_254_740_993), None),
+            ("float8", -1, Value::Float(1.234_567_890_123_456_8e18), Some("1234567890123456800")),
+            ("timestamp", -1, "+292278994-08-16T23:00:00Z".into(), Some("infinity")),
         ] {
             let target = Target { family: Family::of(column), is_array: false, modifier };
             let field = if column == "bytea" { FieldEncoding::Hex } else { FieldEncoding::Plain };
-            let encoding = Encoding { is_event: true, field };
-            let mut out = String::new();
-            let result = target.render(View::new(None, &value), encoding, &mut out);
-            assert_eq!(result.ok().map(|()| &*out), text);
+            for is_event in [true, false] {
+                let encoding = Encoding { is_event, is_typed: !is_event, field };
+                let mut out = String::new();
+                let result = target.render(View::new(None, &value), encoding, &mut out);
+                assert_eq!(result.ok().map(|()| &*out), text);
+            }
         }
     }
 
@@ -471,7 +488,11 @@ mod tests {
             let field =
                 if column == "timestamp" { FieldEncoding::Micros } else { FieldEncoding::Plain };
             target
-                .render(View::new(None, &value), Encoding { is_event: false, field }, &mut out)
+                .render(
+                    View::new(None, &value),
+                    Encoding { field, ..Encoding::default() },
+                    &mut out,
+                )
                 .unwrap();
             assert_eq!(out, text);
         }

@@ -64,6 +64,8 @@ pub(crate) struct Table {
     pub(super) schema: Option<String>,
     /// Whether the open transaction has created or altered it.
     pub(super) was_altered: bool,
+    /// Whether the database has refused to widen a column for a plain row.
+    pub(super) keeps_types: bool,
     keeps_case: bool,
 }
 

@@ -1,14 +1,14 @@
 //! Turns changes into rows of one table, and writes them inside the sink's transaction.
 
 use std::borrow::Cow;
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 
 use ottla_connect::{Data, Error, ErrorKind, FieldEncoding, Result, Schema, Value};
 
 use super::batch::{Batch, Group, Shape, Verb, escape};
 use super::change::{Action, Cell, Change};
 use super::encoding::Fields;
-use super::render::{Encoding, Family};
+use super::render::{Encoding, Family, column_type};
 use super::settings::{InsertMode, KeyMode, Settings};
 use super::statement::Statement;
 use super::table::{Table, blame};
@@ -34,8 +34,10 @@ struct Moved {
 #[derive(Default)]
 pub(super) struct Writer {
     pub(super) table: Table,
-    /// The schema of the change events that the table was last adapted to.
+    /// The schema of the rows that the table was last adapted to.
     followed: Option<Schema>,
+    /// The types that plain rows have asked of each column in this transaction.
+    asked: BTreeSet<String>,
     batch: Batch,
     shape: Shape,
     line: String,
@@ -66,12 +68,14 @@ impl Writer {
         (self.batch, self.table.oid) = (Batch::default(), 0);
         self.table.was_altered = false;
         self.followed = None;
+        self.asked.clear();
     }
 
     /// Writes the batch, and reads the table's definition again.
     pub(super) async fn reload(&mut self, db: &mut Connection) -> Result<()> {
         self.flush(db).await?;
         self.followed = None;
+        self.asked.clear();
         self.table.load(db).await
     }
 
@@ -164,10 +168,12 @@ impl Writer {
         keys: usize,
     ) -> Result<()> {
         let is_event = change.source.is_some();
-        let schema = change.after.and_then(|it| it.schema).filter(|_| is_event && settings.evolves);
+        let schema = change.after.and_then(|it| it.schema).filter(|_| settings.evolves);
         if self.table.oid != 0 && schema.is_some() && schema != self.followed.as_ref() {
-            self.flush(db).await?;
-            Box::pin(self.table.follow(db, settings, cells, keys)).await?;
+            if is_event || (!self.table.keeps_types && self.asks_new_type(cells)) {
+                self.flush(db).await?;
+                Box::pin(self.table.follow(db, settings, cells, keys, is_event)).await?;
+            }
             self.followed = schema.cloned();
         }
         let guess = |index: usize| self.shape.columns.get(index).copied().unwrap_or(index);
@@ -201,6 +207,14 @@ impl Writer {
         Ok(())
     }
 
+    /// Producers of several versions may take turns, and must not cost a query for each row.
+    fn asks_new_type(&mut self, cells: &[Cell<'_>]) -> bool {
+        let known = self.asked.len();
+        let typed = cells.iter().filter(|it| it.view.schema.is_some());
+        self.asked.extend(typed.map(|it| format!("{} {}", column_type(it.view, false), it.name)));
+        self.asked.len() > known
+    }
+
     fn push(
         &mut self,
         settings: &Settings,
@@ -215,6 +229,7 @@ impl Writer {
         shape.columns.clear();
         line.clear();
         let is_event = change.source.is_some();
+        let is_typed = change.record.record.value.schema.is_some();
         for (index, cell) in cells.iter().enumerate() {
             let guess = shape.columns.last().map_or(0, |last| last + 1);
             let Some(position) = table.position(cell.name, guess) else { continue };
@@ -238,7 +253,7 @@ impl Writer {
                         _ => Error::bad_record(message),
                     }
                 };
-                let mut encoding = Encoding { is_event, field: FieldEncoding::Plain };
+                let mut encoding = Encoding { is_event, is_typed, field: FieldEncoding::Plain };
                 if matches!(
                     column.target.family,
                     Family::Time | Family::Timestamp | Family::Numeric | Family::Bytes
