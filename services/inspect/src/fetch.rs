@@ -81,7 +81,7 @@ impl Reader {
         let max_bytes = limits.reader_bytes;
         fetched.limit_decompression(Arc::clone(limits));
         // A large batch waits for its turn, which the server's thread must not.
-        let read = tokio::task::spawn_blocking(move || first_records(fetched, max_bytes)).await;
+        let read = ottla_runtime::blocking(move || first_records(fetched, max_bytes)).await;
         read.map_err(|error| error.to_string())?
     }
 }

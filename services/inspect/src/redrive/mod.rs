@@ -357,7 +357,7 @@ impl<'a> Redrive<'a> {
         let failed =
             |why: &dyn Display| Error::Unavailable(format!("cannot check a record: {why}"));
         let conform = move || (encoder.conform(&mut record, None).map(|()| record), encoder);
-        let done = tokio::task::spawn_blocking(move || metered(conform)).await;
+        let done = ottla_runtime::blocking(move || metered(conform)).await;
         let (result, encoder) = done.map_err(|it| failed(&it))?.map_err(|it| failed(&it.0))?;
         self.encoder = Some(encoder);
         match result {
