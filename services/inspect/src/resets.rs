@@ -3,8 +3,10 @@
 use std::collections::BTreeMap;
 
 use ottla_client::admin::OffsetSpec;
-use ottla_client::{Admin, ClientError};
+use ottla_client::{Admin, ClientError, IsolationLevel};
 use ottla_wire::base::{Offset, TopicPartition};
+
+use crate::fetch;
 
 /// Where to move a group in one partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -102,6 +104,24 @@ fn resolve(target: Target, first: Option<i64>, end: i64) -> Option<(i64, Option<
         Target::Offset(offset) if offset > end => (end, Some(Adjustment::BeyondEnd(offset))),
         Target::Offset(offset) => (offset, None),
     })
+}
+
+/// Moves each answer of a search for `timestamp` on to the first record at or after that time, or
+/// else to its partition's end. ListOffsets also stops at a transaction marker, which has the
+/// broker's time, however old the records around it are.
+pub(crate) async fn pass_markers(
+    admin: &Admin,
+    found: BTreeMap<TopicPartition, i64>,
+    ends: &BTreeMap<TopicPartition, i64>,
+    timestamp: i64,
+) -> Result<BTreeMap<TopicPartition, i64>, crate::Error> {
+    let searches = found.into_iter().map(|(at, offset)| async move {
+        let rest = offset..ends.get(&at).copied().unwrap_or(offset);
+        let (ranges, isolation) = (std::slice::from_ref(&rest), IsolationLevel::ReadUncommitted);
+        let first = fetch::first_record(admin, &at, ranges, timestamp, isolation).await?;
+        Ok::<_, crate::Error>((at, first.unwrap_or(rest.end)))
+    });
+    Ok(fetch::search_all(Vec::from_iter(searches)).await?.into_iter().collect())
 }
 
 /// Looks up offsets, omitting partitions that have none. Fails if any leader does not respond.

@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 use crate::lag::offsets;
-use crate::resets::look_up;
+use crate::resets::{look_up, pass_markers};
 use crate::space::{TrimSpace, check_trim};
 use crate::uncommitted::UncommittedTails;
 use crate::views::Int64;
@@ -241,6 +241,7 @@ async fn find_starts(
             let found = found.map_err(|error| Error::reworded(&error, format!("{at}: {error}")))?;
             since.extend(found.map(|offset| (at.clone(), offset.0)));
         }
+        since = pass_markers(admin, since, &ends, time).await?;
     }
     let partitions = all.iter().map(|at| {
         let of = |found: &BTreeMap<_, i64>| found.get(at).copied();

@@ -172,7 +172,7 @@ async fn of_group(
 
 /// `None` for what does not exist, or is not shown to the caller. Any other failure leaves it
 /// unknown whether something waits.
-fn visible<T>(result: Result<T, impl Into<Error>>) -> Result<Option<T>, Error> {
+pub(crate) fn visible<T>(result: Result<T, impl Into<Error>>) -> Result<Option<T>, Error> {
     use ResponseError::{ClusterAuthorizationFailed, UnknownTopicOrPartition};
     match result.map_err(Into::into) {
         Err(Error::Client(error)) if is_denial(&error) => Ok(None),

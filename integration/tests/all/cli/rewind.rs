@@ -4,8 +4,9 @@ use std::io::{Read, Write};
 use std::process::Stdio;
 use std::time::{Duration, UNIX_EPOCH};
 
+use ottla_client::{Client, NewRecord, TransactionConfig};
 use ottla_integration::installed::program;
-use ottla_integration::{OttlaOptions, binary};
+use ottla_integration::{OttlaOptions, binary, wait_for};
 use serde_json::{Value, json};
 
 use super::fixture::{Fixture, text};
@@ -45,7 +46,7 @@ fn a_group_and_a_queue_move_to_a_time_or_an_offset() {
     assert!(preview.contains("8    3    reads 5 again"), "{preview}");
     for (words, refusal) in [
         ("g --to earliest", "pass --yes"),
-        ("h --topic t --to earliest --yes", "there is no group h"),
+        ("h --topic t --to earliest --yes", "there is no group h\n"),
         ("g --partition 1 --to earliest --yes", "no partition 1"),
     ] {
         let said = fixture.refused(&format!("rewind {words}"));
@@ -80,8 +81,46 @@ fn a_queue_that_goes_back_keeps_its_earlier_jobs() {
     assert_eq!(work(3), "a\nb\nc\n");
     assert_eq!(effect("--offset 2 --yes"), json!([0, 2, 0]));
     assert_eq!(work(2), "b\nc\n");
+    let without_preview = json!({"offsets": [{"topic": "jobs", "partition": 0, "offset": "3"}]});
+    fixture.broker.http().put("/api/groups/jobs/offsets", &without_preview).ok();
+    assert_eq!(work(1), "c\n");
     assert_eq!(effect("--to latest --yes"), json!([0, 0, 1]));
     assert_eq!(effect("--to latest --dry-run"), json!([4, 0, 0]));
+}
+
+#[actix::test]
+async fn a_transaction_marker_is_neither_a_job_nor_a_record_of_its_time() {
+    let fixture = seeded();
+    fixture.out("queues create jobs", "");
+    let client = Client::connect(&fixture.broker.bootstrap()).await.unwrap();
+    let mut producer = client.transactional_producer(TransactionConfig::new("p")).await.unwrap();
+    // Each record is followed by a marker of the present time. The last one is aborted.
+    for seconds in 1..=4 {
+        producer.begin().await.unwrap();
+        let (timestamp, value) = (Some(seconds * 1_000), Some(seconds.to_string().into()));
+        let record = NewRecord { topic: "jobs".into(), timestamp, value, ..NewRecord::default() };
+        producer.send(record).await.unwrap().await.unwrap();
+        if seconds < 4 { producer.commit().await } else { producer.abort().await }.unwrap();
+    }
+    let http = fixture.broker.http();
+    wait_for("the last marker", Duration::from_secs(60), || {
+        fixture.out("get-offsets --topic jobs", "").contains("jobs:0:8").then_some(())
+    });
+    for (before, new_start) in [(3_000, "4"), (5_000, "8")] {
+        let plan =
+            http.post("/api/topics/jobs/trim/plan?ignore=waiting-jobs", &json!({"before": before}));
+        assert_eq!(plan.ok()["partitions"][0]["new_start"], new_start);
+    }
+    // The statistics make the queue look at its backlog.
+    fixture.out("queues describe jobs", "");
+    let effect = |time: &str| {
+        let row = &fixture.json(&format!("rewind jobs --to 1970-01-01T00:00:{time}"))["offsets"][0];
+        json!([row["newOffset"], row["repeated"], row["skipped"]])
+    };
+    assert_eq!(effect("03 --yes"), json!([4, 0, 4]));
+    let work = "console-share-consumer --topic jobs --group jobs --max-messages 1";
+    assert_eq!(fixture.out(work, ""), "3\n");
+    assert_eq!(effect("04 --dry-run"), json!([6, 0, 0]));
 }
 
 #[test]

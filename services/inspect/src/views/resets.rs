@@ -3,10 +3,15 @@
 //!
 //! A queue's position is its oldest unfinished job, which may be a delayed one far behind the
 //! others. A reset that repeats finished jobs is meant to go back, so it skips no unfinished one.
+//! Its state also calls the markers and aborted records in its backlog finished, so only the log
+//! tells whether a job is repeated.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 
 use kafka_protocol::error::ResponseError;
+use ottla_client::IsolationLevel;
+use ottla_client::admin::{OffsetSpec, ResourceKind};
 use ottla_coordinator::share_state::Progress;
 use ottla_wire::base::{Offset, TopicPartition};
 use serde::{Deserialize, Deserializer, Serialize};
@@ -14,8 +19,10 @@ use utoipa::ToSchema;
 
 use super::topics::partitions_of;
 use super::{Int64, Viewer, all_accepted};
+use crate::fetch::{ANY_TIME, first_record, search_all};
 use crate::groups::{GroupType, type_of};
 use crate::resets::{self, Planned, Target};
+use crate::waiting_jobs::visible;
 use crate::{Error, queues, share_offsets};
 
 /// Which offsets to move, and where.
@@ -86,6 +93,10 @@ fn goes_back(offsets: &[NewOffset]) -> bool {
     offsets.iter().any(|it| it.repeated > Some(0))
 }
 
+fn by_partition(offsets: &[NewOffset]) -> BTreeMap<TopicPartition, Offset> {
+    offsets.iter().map(|it| (it.at(), Offset(it.offset.0))).collect()
+}
+
 impl NewOffset {
     /// The position in the preview.
     pub fn current(&self) -> Option<i64> {
@@ -104,8 +115,13 @@ pub enum Reader {
     Absent,
     /// A classic, consumer or streams group.
     Group,
-    /// A share group, with its state after each position, if the brokers tell that.
-    Queue(BTreeMap<TopicPartition, Progress>),
+    /// A share group.
+    Queue {
+        /// Its state after each position, if the brokers tell that.
+        progress: BTreeMap<TopicPartition, Progress>,
+        /// Whether aborted records are jobs.
+        isolation: IsolationLevel,
+    },
     /// A sink, with the topics that it reads.
     Sink(BTreeSet<String>),
 }
@@ -123,19 +139,16 @@ pub struct Positions {
 
 impl Positions {
     fn progress(&self, at: &TopicPartition) -> Option<&Progress> {
-        if let Reader::Queue(all) = &self.reader { all.get(at) } else { None }
+        if let Reader::Queue { progress, .. } = &self.reader { progress.get(at) } else { None }
     }
 
-    /// The number of finished offsets from `offset` on.
-    fn finished_since(&self, at: &TopicPartition, offset: i64) -> Option<i64> {
+    /// The finished offsets among `within`, in ascending order.
+    fn finished(&self, at: &TopicPartition, within: Range<i64>) -> Vec<Range<i64>> {
+        let earlier = self.offsets.get(at).map(|position| 0..position.0);
         let later = self.progress(at).into_iter().flat_map(Progress::finished);
-        let all = later.chain(std::iter::once(0..self.offsets.get(at)?.0));
-        Some(all.map(|range| (range.end - range.start.max(offset)).max(0)).sum())
-    }
-
-    /// The number of unfinished offsets before `offset`.
-    fn unfinished_before(&self, at: &TopicPartition, offset: i64) -> Option<i64> {
-        Some(offset - (self.finished_since(at, 0)? - self.finished_since(at, offset)?))
+        let all = earlier.into_iter().chain(later);
+        let all = all.map(|it| it.start.max(within.start)..it.end.min(within.end));
+        all.filter(|it| !it.is_empty()).collect()
     }
 
     fn check_topic(&self, topic: &str) -> Result<(), Error> {
@@ -162,17 +175,74 @@ impl Viewer {
                 let starts =
                     all.iter().filter_map(|(at, it)| Some((at.clone(), it.start?))).collect();
                 let progress = all.into_iter().filter_map(|(at, it)| Some((at, it.progress?)));
-                (Reader::Queue(progress.collect()), starts)
+                (self.queue_reader(group, progress.collect()).await?, starts)
             }
             Some(_) => (Reader::Group, self.admin.group_offsets(group).await?),
             None if queues::awaits_first_worker(&self.admin, group).await? => {
-                (Reader::Queue(BTreeMap::new()), BTreeMap::new())
+                (self.queue_reader(group, BTreeMap::new()).await?, BTreeMap::new())
             }
             None => (Reader::Absent, BTreeMap::new()),
         };
         let has_members = found.is_some_and(|it| !it.members.is_empty());
         let obstacle = has_members.then(|| format!("stop the members of {group} before a reset"));
         Ok(Positions { reader, offsets, obstacle })
+    }
+
+    async fn queue_reader(
+        &self,
+        group: &str,
+        progress: BTreeMap<TopicPartition, Progress>,
+    ) -> Result<Reader, Error> {
+        let settings = queues::own_settings(&self.admin, ResourceKind::Group, group).await;
+        // If the settings are hidden, an aborted record counts as a job, which skips less.
+        let settings = visible(settings)?.unwrap_or_default();
+        let isolation = match settings.get("share.isolation.level").map(String::as_str) {
+            Some("read_committed") => IsolationLevel::ReadCommitted,
+            _ => IsolationLevel::ReadUncommitted,
+        };
+        Ok(Reader::Queue { progress, isolation })
+    }
+
+    /// The number of finished offsets among `within`. A queue has none unless one is a job's.
+    async fn count_finished(
+        &self,
+        from: &Positions,
+        at: &TopicPartition,
+        within: Range<i64>,
+    ) -> Result<i64, Error> {
+        let ranges = from.finished(at, within);
+        if let Reader::Queue { isolation, .. } = from.reader
+            && first_record(&self.admin, at, &ranges, ANY_TIME, isolation).await?.is_none()
+        {
+            return Ok(0);
+        }
+        Ok(ranges.iter().map(|it| it.end - it.start).sum())
+    }
+
+    /// Compares each of the `new` offsets with the present position, in their order.
+    async fn compare(
+        &self,
+        from: &Positions,
+        new: Vec<(TopicPartition, i64)>,
+    ) -> Result<Vec<NewOffset>, Error> {
+        let rows = new.into_iter().map(|(at, offset)| async move {
+            let position = from.offsets.get(&at);
+            let (mut repeated, mut skipped) = (None, None);
+            if let Some(&Offset(old)) = position {
+                repeated = Some(self.count_finished(from, &at, offset..i64::MAX).await?);
+                let finished = self.count_finished(from, &at, old..offset).await?;
+                skipped = Some((offset - old).max(0) - finished);
+            }
+            Ok::<_, Error>(NewOffset {
+                topic: at.topic.to_string(),
+                partition: at.partition,
+                offset: Int64(offset),
+                current: Some(Previewed(position.map(Int64::from))),
+                repeated,
+                skipped,
+            })
+        });
+        search_all(Vec::from_iter(rows)).await
     }
 
     /// Computes the offsets of a reset, within the range of each log. Changes nothing.
@@ -194,15 +264,13 @@ impl Viewer {
             Some((at, target))
         });
         let planned = resets::plan(&self.admin, targets.collect()).await?;
-        let offsets = planned.iter().map(|it| NewOffset {
-            topic: it.partition.topic.to_string(),
-            partition: it.partition.partition,
-            offset: Int64(it.offset),
-            current: Some(Previewed(committed.get(&it.partition).map(Int64::from))),
-            repeated: from.finished_since(&it.partition, it.offset),
-            skipped: from.unfinished_before(&it.partition, it.offset),
-        });
-        let mut offsets = Vec::from_iter(offsets);
+        let mut new = BTreeMap::from_iter(planned.into_iter().map(|it| (it.partition, it.offset)));
+        if let ResetTarget::Timestamp(ms) = request.to {
+            let ends = new.keys().map(|at| (at, OffsetSpec::Latest));
+            let ends = resets::look_up(&self.admin, ends).await?;
+            new = resets::pass_markers(&self.admin, new, &ends, ms.0).await?;
+        }
+        let mut offsets = self.compare(from, new.into_iter().collect()).await?;
         if goes_back(&offsets) {
             for it in offsets.iter_mut().filter(|it| from.progress(&it.at()).is_some()) {
                 it.skipped = Some(0);
@@ -217,6 +285,11 @@ impl Viewer {
         from: &Positions,
         new: &NewOffsets,
     ) -> Result<BTreeMap<TopicPartition, Offset>, Error> {
+        Ok(by_partition(&self.checked(from, new).await?))
+    }
+
+    /// Checks `new`, and returns what it does to the present positions.
+    async fn checked(&self, from: &Positions, new: &NewOffsets) -> Result<Vec<NewOffset>, Error> {
         if let Some(obstacle) = &from.obstacle {
             return Err(Error::Conflict(obstacle.clone()));
         }
@@ -228,10 +301,12 @@ impl Viewer {
         // others.
         let targets = new.offsets.iter().map(|it| (it.at(), Target::Offset(it.offset.0)));
         let planned = resets::plan(&self.admin, targets.collect()).await?;
-        for (wanted, Planned { partition, adjustment, .. }) in new.offsets.iter().zip(planned) {
+        let offsets = new.offsets.iter().map(|it| (it.at(), it.offset.0)).collect();
+        let actual = self.compare(from, offsets).await?;
+        for ((wanted, planned), actual) in new.offsets.iter().zip(planned).zip(&actual) {
             let Some(Previewed(previewed)) = wanted.current else { continue };
-            let current = from.offsets.get(&partition).map(Int64::from);
-            let repeated = from.finished_since(&partition, wanted.offset.0);
+            let Planned { partition, adjustment, .. } = planned;
+            let (current, repeated) = (actual.current().map(Int64), actual.repeated);
             let holds =
                 current == previewed && wanted.repeated.is_none_or(|it| repeated == Some(it));
             // A confirmation may be repeated.
@@ -244,7 +319,7 @@ impl Viewer {
                 return Err(Error::outdated(format!("{partition} has lost offset {offset}")));
             }
         }
-        Ok(new.offsets.iter().map(|it| (it.at(), Offset(it.offset.0))).collect())
+        Ok(actual)
     }
 
     /// Moves a group without members, whose positions are `from`.
@@ -254,11 +329,13 @@ impl Viewer {
         from: &Positions,
         new: &NewOffsets,
     ) -> Result<(), Error> {
-        let offsets = self.check_reset(from, new).await?;
-        if !matches!(from.reader, Reader::Queue(_)) {
+        let actual = self.checked(from, new).await?;
+        let offsets = by_partition(&actual);
+        if !matches!(from.reader, Reader::Queue { .. }) {
             return all_accepted(self.admin.reset_group_offsets(group, &offsets).await?);
         }
-        let keeps_earlier_jobs = goes_back(&new.offsets);
+        // Once a reset is applied in part, only its preview may still show that it goes back.
+        let keeps_earlier_jobs = goes_back(&actual) || goes_back(&new.offsets);
         let states = offsets.into_iter().map(|(at, offset)| {
             let kept = from.progress(&at).filter(|_| keeps_earlier_jobs);
             (at, kept.map_or_else(|| Progress::new(offset, []), |it| it.below(offset)))
