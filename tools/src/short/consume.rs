@@ -81,8 +81,8 @@ fn spec() -> Spec {
         .ottla_only()
         .value("since", Kind::Text, "time", "Only records from an age (2h, 7d) or a UTC time on.")
         .ottla_only()
-        .value("until", Kind::Text, "time", "Only records up to this time. Exits after them.")
-        .more("With --group, a partition ends at its first later record.")
+        .value("until", Kind::Text, "time", "End before this time. A date means its first instant.")
+        .more("With --group, a partition ends at its first record from then on.")
         .ottla_only()
         .flag("stop-early", "End a partition at its first record after --until, missing late ones.")
         .ottla_only()
@@ -158,8 +158,11 @@ fn range(given: &ParsedArgs) -> Result<Range, Stop> {
     let since = time("since")?;
     let until = time("until")?;
     let earliest = since.or(given.has("new").then_some(now));
-    if earliest.zip(until).is_some_and(|(earliest, until)| until < earliest) {
-        return Err(given.usage("--until is before the start; an age such as 1h is in the past"));
+    if earliest.zip(until).is_some_and(|(earliest, until)| until <= earliest) {
+        return Err(given.usage(
+            "--until is not after the start; an age such as 1h is in the past, and a date means \
+             its first instant",
+        ));
     }
     let ends_now = given.has("to-end") || given.has("latest") || is_table(given)?;
     Ok(Range {

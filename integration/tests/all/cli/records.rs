@@ -133,10 +133,10 @@ async fn consume_selects_records_and_stops_after_markers_and_in_empty_partitions
     });
     for (options, expected) in [
         ("--latest", "[2][3][4]"),
-        ("--latest --with-key a --until 1970-01-01T00:00:02Z", "[1]"),
+        ("--latest --with-key a --until 1970-01-01T00:00:03Z", "[1]"),
         ("--to-end --contains B --ignore-case", "[2]"),
         ("--filter value[0]>2 --max-messages 1", "[3]"),
-        ("--group g --until 1970-01-01T00:00:02Z", "[1][2]"),
+        ("--group g --until 1970-01-01T00:00:03Z", "[1][2]"),
         ("--group g --to-end", "[3][4]"),
         ("--group g --to-end", ""),
     ] {
@@ -153,7 +153,7 @@ fn a_period_has_the_same_records_in_every_reader() {
         json!({"timestamp": seconds * 1000, "key": name[..1], "value": name}).to_string() + "\n"
     });
     place.out("produce t --format records", &lines.concat());
-    let [since, until] = [5, 7].map(|it| format!("1970-01-01T00:00:0{it}Z"));
+    let [since, until] = [5, 9].map(|it| format!("1970-01-01T00:00:0{it}Z"));
     let period = format!("since={since}&until={until}");
     let values = |records: &[Value]| -> String {
         records.iter().filter_map(|it| it["value"]["text"].as_str()).collect()
@@ -178,7 +178,7 @@ fn a_period_has_the_same_records_in_every_reader() {
     }
     let following = format!("consume t --since {since} --max-messages 4");
     assert_eq!(place.out(&following, ""), "a5\nb6\nb9\nc7\n");
-    assert_eq!(place.out(&format!("consume t --to-end --filter timestamp>'{until}'"), ""), "b9\n");
+    assert_eq!(place.out(&format!("consume t --to-end --filter timestamp>='{until}'"), ""), "b9\n");
     let grouped = place.run(&format!("consume t --group g --until {until}"), "");
     assert_eq!(text(&grouped.stdout), "a5\na1\nb6\n");
     assert!(text(&grouped.stderr).contains("out of order"), "{grouped:?}");

@@ -22,7 +22,7 @@ fn a_search_finds_each_match_once_across_pages_and_partitions() {
     let ordered = |query| found(&format!("timeout_ms=30000&{query}"));
     assert_eq!(ordered("limit=170"), Vec::from_iter((0..900).rev()));
     assert_eq!(ordered("limit=170&order=oldest"), Vec::from_iter(0..900));
-    assert_eq!(ordered("since=10&until=12"), [12, 11, 10]);
+    assert_eq!(ordered("since=10&until=13"), [12, 11, 10]);
     assert_eq!(ordered("contains=:77%7D"), [77]);
     assert_eq!(ordered("latest=true&limit=2"), Vec::from_iter((893..900).rev()));
     assert_eq!(ordered("latest=true&limit=2&order=oldest"), Vec::from_iter(893..900));

@@ -61,10 +61,10 @@ fn older_batches_are_not_opened_and_only_append_time_ends_a_period_early() {
     for timestamp in [5, 1, 9, 6] {
         write(&broker.http(), "t", json!([{"timestamp": timestamp}]));
     }
-    assert_eq!(counts(&broker.http(), "since=5&until=6"), json!([2, 3]));
+    assert_eq!(counts(&broker.http(), "since=5&until=7"), json!([2, 3]));
     for (kind, expected) in [
-        ("LogAppendTime", [("until=9", [4, 4]), ("until=6", [3, 5])]),
-        ("CreateTime", [("until=9", [5, 6]), ("until=6", [4, 6])]),
+        ("LogAppendTime", [("until=10", [4, 4]), ("until=7", [3, 5])]),
+        ("CreateTime", [("until=10", [5, 6]), ("until=7", [4, 6])]),
     ] {
         broker.set("log.message.timestamp.type", kind);
         broker.restart();

@@ -54,10 +54,10 @@ pub(crate) struct Selection {
     /// The earliest timestamp: milliseconds, a date of RFC 3339, or an age such as `10m`.
     #[serde(deserialize_with = "ottla_inspect::spelled::time")]
     pub(crate) since: Option<i64>,
-    /// The latest timestamp.
+    /// The first timestamp after the period. A date means its first instant.
     #[serde(deserialize_with = "ottla_inspect::spelled::time")]
     pub(crate) until: Option<i64>,
-    /// Ends a partition at its first record after `until`, which misses any that came late.
+    /// Ends a partition at its first record from `until` on, which misses any that came late.
     pub(crate) stop_early: bool,
     /// Considers only the last record of each key in its partition and period.
     pub(crate) latest: bool,
@@ -204,7 +204,7 @@ impl Source {
         let starts = self.offsets(period.since.map_or(OffsetSpec::Earliest, at)).await?;
         let mut ends = self.offsets(OffsetSpec::Latest).await?;
         if let Some(until) = period.until.filter(|_| period.early_stop != EarlyStop::Never) {
-            for (partition, later) in self.offsets(at(until.saturating_add(1))).await? {
+            for (partition, later) in self.offsets(at(until)).await? {
                 let mut fetched = self.fetch(partition, later, 0).await?;
                 let ends_period = move || fetched.next()?.ok().filter(|it| period.ends_at(it));
                 if let Some(record) = caller.compute(ends_period).await? {

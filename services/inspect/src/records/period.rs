@@ -8,12 +8,13 @@ use ottla_client::{Admin, ConsumerRecord, TimestampType};
 
 use super::retention::TargetSettings;
 
-/// The timestamps from `since` to `until`, both included. The default has all records.
+/// The timestamps from `since` to before `until`, so that adjacent periods share no record. The
+/// default has all records.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Period {
     /// The earliest timestamp.
     pub since: Option<i64>,
-    /// The latest timestamp.
+    /// The first timestamp after the period.
     pub until: Option<i64>,
     /// When a partition may end before its end offset.
     pub early_stop: EarlyStop,
@@ -68,6 +69,6 @@ impl Period {
     }
 
     fn precedes(&self, record: &ConsumerRecord) -> bool {
-        self.until.is_some_and(|until| record.timestamp > until)
+        self.until.is_some_and(|until| record.timestamp >= until)
     }
 }
