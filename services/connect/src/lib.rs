@@ -42,5 +42,5 @@ pub use status::{Progress, State, TaskStatus};
 pub use verify::{Pipeline, Verification};
 pub use worker::{
     ConnectorStatus, Creator, Host, OffsetEntry, SinkPositions, Submission, Worker, WorkerBuilder,
-    WorkerError, merge_json, refused_connectors,
+    WorkerError, merge_json, refused_connectors, sink_of_group,
 };

@@ -100,3 +100,25 @@ fn a_rewind_starts_from_the_position_in_the_database() {
     rig.control("sink", "resume");
     rig.db.wait_for(ROWS, "01123");
 }
+
+#[test]
+#[ignore = "gate"]
+fn a_rewind_that_the_database_refuses_leaves_the_sink_where_it_was() {
+    let rig = Rig::start();
+    rig.db.sql("CREATE TABLE t (id int)");
+    write(&rig, 0..4);
+    let settings = json!({"topics": "t", "consumer.override.group.id": "g"});
+    rig.rest.create("sink", &sink(&rig.db, &settings));
+    rig.db.wait_for(ROWS, "0123");
+    stop(&rig);
+    let rewind = |line: &str| ottla("rewind", &words(&rig, line), "");
+    assert!(rewind("sink --shift -1 --yes").err.contains("write --sink sink"));
+    rig.db.sql("DELETE FROM t WHERE id > 2; UPDATE ottla_sink_offsets SET next_offset = 3");
+    rig.db.sql("ALTER TABLE ottla_sink_offsets ADD CONSTRAINT floor CHECK (next_offset >= 3)");
+    assert!(rewind("g --shift -1 --dry-run").out.contains("3    2    reads 1 again"));
+    let refused = rewind("g --shift -1 --yes");
+    assert!(refused.exit != 0 && refused.err.contains("floor"), "{}", refused.err);
+    assert_eq!(shown(&rig), 3);
+    rig.control("sink", "resume");
+    rig.db.wait_for(ROWS, "0123");
+}

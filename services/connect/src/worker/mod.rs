@@ -37,5 +37,5 @@ pub use builder::WorkerBuilder;
 pub use dry_run::refused_connectors;
 pub use handle::{ConnectorStatus, Worker, WorkerError};
 pub use host::{Creator, Host};
-pub use offsets::{OffsetEntry, SinkPositions};
+pub use offsets::{OffsetEntry, SinkPositions, sink_of_group};
 pub use submission::{Submission, merge_json};

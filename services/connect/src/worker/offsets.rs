@@ -5,7 +5,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use kafka_protocol::error::ResponseError;
-use ottla_client::{ClientError, Offset, TopicPartition};
+use kafka_protocol::messages::offset_commit_request::{
+    OffsetCommitRequestPartition, OffsetCommitRequestTopic,
+};
+use kafka_protocol::messages::{OffsetCommitRequest, OffsetCommitResponse};
+use ottla_client::admin::CommittedOffset;
+use ottla_client::{ClientError, Offset, Route, TopicPartition};
+use ottla_wire::codec::text;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value as Json, json};
 use tokio::time::{Instant, sleep};
@@ -18,7 +24,7 @@ use crate::sink::{TopicIds, current_offsets, existing_topics};
 use crate::source::offsets;
 use crate::status::Monitor;
 use crate::task::{GROUP, Task, group_of};
-use crate::{Error, Offsets, Result, State};
+use crate::{Error, Offsets, Properties, Result, State};
 
 /// How long a change waits for the tasks of a connector that was just stopped.
 const STOP_WAIT: Duration = Duration::from_secs(20);
@@ -61,6 +67,15 @@ impl OffsetEntry {
     }
 }
 
+/// Which of the `sinks`, given by name with their settings, commits its offsets in `group`.
+#[doc(hidden)]
+#[must_use]
+pub fn sink_of_group(sinks: &BTreeMap<String, Properties>, group: &str) -> Option<String> {
+    let mut all = sinks.iter();
+    all.find(|(name, config)| group_of(name, config.get(GROUP).map(String::as_str)) == group)
+        .map(|(name, _)| name.clone())
+}
+
 impl Worker {
     /// The offsets at which a connector would resume.
     #[doc(hidden)]
@@ -92,11 +107,9 @@ impl Worker {
     /// The sink that commits its offsets in `group`.
     #[doc(hidden)]
     pub async fn sink_of_group(&self, group: &str) -> Option<String> {
-        let mut all = self.connectors().await.ok()?.into_iter();
-        all.find(|(name, it)| {
-            it.is_sink && group_of(name, it.config.get(GROUP).map(String::as_str)) == group
-        })
-        .map(|(name, _)| name)
+        let all = self.connectors().await.ok()?.into_iter();
+        let sinks = all.filter(|(_, it)| it.is_sink).map(|(name, it)| (name, it.config));
+        sink_of_group(&sinks.collect(), group)
     }
 
     async fn wait_until_stopped(&self, name: &str, action: &str) -> Reply<()> {
@@ -140,13 +153,26 @@ impl Worker {
             };
             let changes: Option<Offsets> =
                 changes.map(parse).map_or(Ok(None), |it: Result<_>| it.map(Some))?;
-            // The group goes first, because it refuses the change while a task is still a member.
-            alter_group(&task, changes.as_ref()).await?;
-            let topics = changes.iter().flatten().map(|((topic, _), _)| topic.clone()).collect();
-            let ids = TopicIds::look_up(&task.client, topics).await?;
-            let changes = changes.map(|it| ids.qualify(&it));
-            let altered = alter_offsets(&task.config, changes.as_ref()).await;
-            altered.map_err(|error| Error::retriable(task.config.scrub(&error)))
+            let former = commits(&task).await?;
+            let altered = async {
+                // The group goes first, because it refuses the change while a task is a member.
+                alter_group(&task, changes.as_ref()).await?;
+                let topics = changes.iter().flatten().map(|((topic, _), _)| topic.clone());
+                let ids = TopicIds::look_up(&task.client, topics.collect()).await?;
+                let changes = changes.as_ref().map(|it| ids.qualify(it));
+                let altered = alter_offsets(&task.config, changes.as_ref()).await;
+                altered.map_err(|error| Error::retriable(task.config.scrub(&error)))
+            };
+            let Err(error) = altered.await else { return Ok(()) };
+            // The sink would follow its group at its next start.
+            let Err(cause) = restore_group(&task, &former, changes.as_ref()).await else {
+                return Err(error);
+            };
+            Err(Error::retriable(format!(
+                "{error}. The sink's group could not be moved back ({cause}), so the change stands \
+                 where the group has taken it: see `ottla connect offsets {}`",
+                task.config.name()
+            )))
         };
         Ok(self.on_thread(alter).await??)
     }
@@ -200,6 +226,53 @@ async fn alter_source(
     let result = transaction.await.map_err(Error::of_client);
     producer.close(STOP_WAIT).await;
     result
+}
+
+type Commits = BTreeMap<TopicPartition, CommittedOffset>;
+
+async fn commits(task: &Task) -> Result<Commits> {
+    task.client.admin().await?.committed_offsets(&task.group()).await.map_err(Error::of_client)
+}
+
+/// Undoes what [`alter_group`] has done of `changes`. The metadata returns too, because a commit
+/// without the sink's checkpoint counts as a reset.
+async fn restore_group(task: &Task, former: &Commits, changes: Option<&Offsets>) -> Result<()> {
+    let present = commits(task).await?;
+    // Any other difference is the work of a member, for whom the group has refused the change.
+    let is_changed = |at: &TopicPartition| {
+        let key = (at.topic.to_string(), at.partition);
+        let wanted = changes.map_or(Some(-1), |all| all.get(&key).copied());
+        let found = present.get(at);
+        found != former.get(at) && wanted == Some(found.map_or(-1, |it| it.offset.0))
+    };
+    let mut topics = BTreeMap::<&str, Vec<_>>::new();
+    for (at, commit) in former.iter().filter(|(at, _)| is_changed(at)) {
+        let partition = OffsetCommitRequestPartition::default()
+            .with_partition_index(at.partition)
+            .with_committed_offset(commit.offset.0)
+            .with_committed_leader_epoch(commit.leader_epoch.unwrap_or(-1))
+            .with_committed_metadata(Some(text(&commit.metadata)));
+        topics.entry(&at.topic).or_default().push(partition);
+    }
+    if !topics.is_empty() {
+        let topics = topics.into_iter().map(|(name, all)| {
+            OffsetCommitRequestTopic::default().with_name(text(name).into()).with_partitions(all)
+        });
+        let request = OffsetCommitRequest::default()
+            .with_group_id(text(&task.group()).into())
+            .with_generation_id_or_member_epoch(-1)
+            .with_topics(topics.collect());
+        let code = |response: &OffsetCommitResponse| {
+            let all = response.topics.iter().flat_map(|it| &it.partitions);
+            all.map(|it| it.error_code).find(|code| *code != 0).unwrap_or(0)
+        };
+        let (admin, route) = (task.client.admin().await?, Route::Coordinator(task.group()));
+        let response = admin.request_with(route, i16::MAX, move |_| request.clone(), code).await;
+        response.and_then(|it| ClientError::check(code(&it))).map_err(Error::of_client)?;
+    }
+    let added = present.keys().filter(|at| !former.contains_key(at) && is_changed(at));
+    let deletions = added.map(|at| ((at.topic.to_string(), at.partition), -1)).collect();
+    alter_group(task, Some(&deletions)).await
 }
 
 async fn alter_group(task: &Task, changes: Option<&Offsets>) -> Result<()> {

@@ -1,19 +1,26 @@
 //! `ottla rewind`: moves a group, a queue or a sink, after a preview of its old and new offsets.
 //! A group is moved through the brokers, and a sink through its worker, which can reach its target.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::time::Duration;
 
 use ottla_client::Admin;
 use ottla_config::spelling::time_ms;
+use ottla_connect::{Properties, sink_of_group};
 use ottla_inspect::views::{NewOffset, NewOffsets, Positions, Reader, Viewer};
 use ottla_inspect::{OUTDATED, counted, now_ms};
 use ottla_tools::kit::{Stop, Target, printable_lines, remember_cluster, require_consent};
 use serde_json::{Value, json};
+use tokio::time::timeout;
 
 use super::connect::rest::{Rest, path_of};
 use super::connect::{server, show};
 use crate::failure::Failure;
 use crate::output::Output;
+
+/// How long the rewind of a group waits to learn whether that is a sink's.
+const WORKER_TIMEOUT: Duration = Duration::from_secs(10);
 
 #[derive(Debug, clap::Args)]
 #[group(skip)]
@@ -91,8 +98,8 @@ struct Subject {
 }
 
 enum Access {
-    Group(Viewer),
-    Sink(Rest),
+    Group { viewer: Viewer, is_name_of_sink: bool },
+    Sink(Box<Rest>),
 }
 
 fn text(error: impl Into<Stop>) -> String {
@@ -104,7 +111,11 @@ impl Subject {
         let server = &arguments.server;
         if let Some(name) = arguments.sink.clone() {
             let rest = server.connect().await?;
-            return Ok(Self { name, place: rest.0.url().to_owned(), access: Access::Sink(rest) });
+            return Ok(Self {
+                name,
+                place: rest.0.url().to_owned(),
+                access: Access::Sink(Box::new(rest)),
+            });
         }
         let name = arguments.group.clone().unwrap_or_default();
         let cluster = server.connection.cluster()?;
@@ -116,13 +127,15 @@ impl Subject {
         };
         let transport = Arc::clone(&config.transport);
         let admin = Admin::start(config).map_err(text)?;
-        if let Some(sink) = name.strip_prefix("connect-")
-            && let Some(rest) = worker_of(server, &admin, sink).await
+        let worker = timeout(WORKER_TIMEOUT, Worker::find(server, &admin)).await.ok().flatten();
+        let is_name_of_sink = worker.as_ref().is_some_and(|it| it.sinks.contains_key(&name));
+        if let Some(Worker { rest, sinks }) = worker
+            && let Some(name) = sink_of_group(&sinks, &name)
         {
-            return Ok(Self { name: sink.to_owned(), place, access: Access::Sink(rest) });
+            return Ok(Self { name, place, access: Access::Sink(Box::new(rest)) });
         }
         let viewer = Viewer { admin, transport, may: Box::new(|_, _| true) };
-        Ok(Self { name, place, access: Access::Group(viewer) })
+        Ok(Self { name, place, access: Access::Group { viewer, is_name_of_sink } })
     }
 
     fn label(&self) -> String {
@@ -134,14 +147,19 @@ impl Subject {
     async fn positions(&self, viewer: &Viewer) -> Result<Positions, String> {
         let (name, found) = (&self.name, viewer.positions(&self.name).await.map_err(text)?);
         if found.reader == Reader::Absent {
-            return Err(format!("there is no group {name}; for a connector, write --sink {name}"));
+            return Err(match self.access {
+                Access::Group { is_name_of_sink: true, .. } => {
+                    format!("there is no group {name}; for the sink, write --sink {name}")
+                }
+                _ => format!("there is no group {name}"),
+            });
         }
         Ok(found)
     }
 
     async fn plan(&self, request: Value) -> Result<NewOffsets, String> {
         let plan: NewOffsets = match &self.access {
-            Access::Group(viewer) => {
+            Access::Group { viewer, .. } => {
                 let request = serde_json::from_value(request).map_err(|it| it.to_string())?;
                 viewer.plan_reset(&self.positions(viewer).await?, &request).await.map_err(text)?
             }
@@ -160,7 +178,7 @@ impl Subject {
 
     async fn apply(&self, plan: &NewOffsets) -> Result<(), String> {
         match &self.access {
-            Access::Group(viewer) => {
+            Access::Group { viewer, .. } => {
                 let from = self.positions(viewer).await?;
                 viewer.reset_group(&self.name, &from, plan).await.map_err(text)
             }
@@ -174,20 +192,32 @@ impl Subject {
     /// The command of `ottla connect` that a sink needs next, as a sentence.
     fn next_step(&self, verb: &str) -> String {
         match self.access {
-            Access::Group(_) => String::new(),
+            Access::Group { .. } => String::new(),
             Access::Sink(_) => format!(" Run `ottla connect {verb} {}`.", self.name),
         }
     }
 }
 
-/// The server of this cluster that has the sink `name` with its default group, if one responds.
-async fn worker_of(server: &server::Options, admin: &Admin, name: &str) -> Option<Rest> {
-    let rest = server.connect().await.ok()?;
-    let cluster = admin.describe_cluster().await.ok()?.cluster_id;
-    rest.get("/").await.ok().filter(|it| it["kafka_cluster_id"] == cluster.as_str())?;
-    let info = rest.get(&path_of(name, "")).await.ok()?;
-    (info["type"] == "sink" && info["config"]["consumer.override.group.id"].is_null())
-        .then_some(rest)
+/// The server that runs the cluster's connectors.
+struct Worker {
+    rest: Rest,
+    /// The settings of each sink.
+    sinks: BTreeMap<String, Properties>,
+}
+
+impl Worker {
+    /// `None` unless a server of this cluster responds.
+    async fn find(server: &server::Options, admin: &Admin) -> Option<Self> {
+        let rest = server.connect().await.ok()?;
+        let cluster = admin.describe_cluster().await.ok()?.cluster_id;
+        rest.get("/").await.ok().filter(|it| it["kafka_cluster_id"] == cluster.as_str())?;
+        let all = rest.get("/connectors?expand=info").await.ok()?;
+        let sinks = all.as_object()?.iter().filter(|(_, it)| it["info"]["type"] == "sink");
+        let sinks = sinks.filter_map(|(name, it)| {
+            Some((name.clone(), serde_json::from_value(it["info"]["config"].clone()).ok()?))
+        });
+        Some(Self { rest, sinks: sinks.collect() })
+    }
 }
 
 fn table(plan: &NewOffsets) -> String {
