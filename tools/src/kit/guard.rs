@@ -53,12 +53,11 @@ impl CommandLine {
             selected.push(UNDECLARED);
         }
         if self.has("dry-run") {
-            let Some(action) = selected.iter().find(|it| !it.has_preview) else { return Ok(None) };
-            let message = match action.words.split_whitespace().next_back() {
-                Some(word) => format!("--dry-run and {word} cannot be used together"),
-                None => "--dry-run needs an action that has a preview".to_owned(),
-            };
-            return Err(usage::error(&self.program, &message));
+            if selected.iter().all(|it| it.has_preview) {
+                return Ok(None);
+            }
+            let message = "--dry-run does not apply, because this action has no preview";
+            return Err(usage::error(&self.program, message));
         }
         if self.has("yes") || !super::native::is_native(&self.program) {
             return Ok(None);
