@@ -84,6 +84,7 @@ fn cases() -> [Case; 4] {
     ]
 }
 
+#[expect(clippy::disallowed_methods, reason = "a benchmark reads the real clock")]
 fn main() -> Result<(), Box<dyn std::error::Error>> {
     // Cargo passes options of its own.
     let wanted = std::env::args().skip(1).find(|it| !it.starts_with('-'));
